@@ -425,10 +425,10 @@ fn get_resident(
     let record = if query.is_index_only() {
         Some(index_record(key, &item.found))
     } else {
-        resident(shared, query, &item).or_else(|| {
+        resident(shared, &item).or_else(|| {
             let record = shared.in_page_cache(item.found.modified)?;
             shared.cache.insert(item.found.modified, record.clone());
-            query.answered(record).ok()
+            Some(record)
         })
     };
     Ok(record.map(|record| RangeReply { kvs: vec![record], more: false, count: 1 }))
@@ -466,18 +466,13 @@ fn list_resident(
         Chunk::Stopped | Chunk::Next(_) => None,
     };
     let Some(count) = count else { return Ok(None) };
-    let kvs = items.iter().map(|item| resident(shared, query, item)).collect::<Option<Vec<_>>>();
+    let kvs = items.iter().map(|item| resident(shared, item)).collect::<Option<Vec<_>>>();
     Ok(kvs.map(|kvs| RangeReply { kvs, more, count }))
 }
 
-/// Returns the record to answer for a key; `None` if it is not in memory, or damaged.
-/// [`Reader::range`] then reads it, or reports the damage.
-fn resident(shared: &SharedStore, query: &Query<'_>, item: &range::Item) -> Option<Record> {
-    let record = match &item.record {
-        Some(record) => record.clone(),
-        None => shared.cache.get(item.found.modified)?,
-    };
-    query.answered(record).ok()
+/// Returns the record to answer for a key; `None` if it is not in memory.
+fn resident(shared: &SharedStore, item: &range::Item) -> Option<Record> {
+    item.record.clone().or_else(|| shared.cache.get(item.found.modified))
 }
 
 /// Counts keys; `None` if that takes more than one chunk, which happens at older revisions.

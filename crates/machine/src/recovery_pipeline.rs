@@ -62,6 +62,7 @@ impl Changes {
         for number in [revision.main, revision.sub, created, version, lease] {
             encode_varint(number.cast_unsigned(), out);
         }
+        encode_varint(record.len() as u64, out);
         encode_varint((key.len() as u64) << 1 | u64::from(is_tombstone), out);
         out.extend_from_slice(key);
         Ok(())
@@ -72,9 +73,10 @@ impl Changes {
         std::iter::from_fn(move || {
             let mut next = || decode_varint(&mut rest).ok().map(u64::cast_signed);
             let revision = Revision::new(next()?, next()?);
-            let (created, version, lease, head) = (next()?, next()?, next()?, next()?);
+            let (created, version, lease) = (next()?, next()?, next()?);
+            let (len, head) = (usize::try_from(next()?).ok()?, next()?);
             let key = rest.split_off(..usize::try_from(head >> 1).ok()?)?;
-            Some(Restored { key, revision, created, version, tombstone: head & 1 == 1, lease })
+            Some(Restored { key, revision, created, version, tombstone: head & 1 == 1, lease, len })
         })
     }
 }
@@ -86,5 +88,5 @@ pub(crate) fn change(
     record: &[u8],
 ) -> Result<Restored<'_>, Fault> {
     let KeyValue { key, create_revision: created, version, lease, .. } = decode(record)?;
-    Ok(Restored { key, revision, created, version, tombstone, lease })
+    Ok(Restored { key, revision, created, version, tombstone, lease, len: record.len() })
 }

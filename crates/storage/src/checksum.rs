@@ -6,7 +6,7 @@ use crc_fast::{CrcAlgorithm, Digest};
 const LONG_BYTES: usize = 1024;
 
 /// Returns the checksum of `data` after bytes whose checksum is `previous`, which is 0 for no bytes.
-pub(crate) fn append(previous: u32, data: &[u8]) -> u32 {
+pub fn append(previous: u32, data: &[u8]) -> u32 {
     if data.len() < LONG_BYTES || !has_fast_vectors() {
         return crc32c::crc32c_append(previous, data);
     }

@@ -11,7 +11,7 @@ pub mod mem;
 pub mod os;
 pub mod remedy;
 
-mod checksum;
+pub mod checksum;
 mod fault;
 
 pub mod datadir;

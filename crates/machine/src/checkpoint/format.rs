@@ -8,7 +8,7 @@ use storage::File;
 use crate::Revision;
 
 /// The magic number and the version.
-const SIGNATURE: [u8; 12] = *b"qrt keys\x02\0\0\0";
+const SIGNATURE: [u8; 12] = *b"qrt keys\x03\0\0\0";
 /// The length and the checksum before a block.
 const BLOCK_HEAD_BYTES: usize = 8;
 /// The signature, and the block with the header's fields.

@@ -373,7 +373,7 @@ impl Scan {
                     return ControlFlow::Break(());
                 }
             };
-            self.hasher.write(revision, is_tombstone, key, record);
+            self.hasher.write(revision, is_tombstone, record);
             if self.removes(revision, is_tombstone) {
                 ops.push((schema::KEY, Op::Delete(Bytes::copy_from_slice(key))));
                 if let Some(removed) = removed {

@@ -8,7 +8,7 @@
 use std::ops::{Bound, ControlFlow};
 use std::sync::Arc;
 
-use storage::backend;
+use storage::{backend, checksum};
 
 use super::history::{self, Bounds};
 use super::key_index::{RevisionCursor, RevisionSet, Sweep};
@@ -106,13 +106,7 @@ impl Hasher {
         RecentHash { hash: self.finish(), bytes: self.bytes }
     }
 
-    pub(crate) fn write(
-        &mut self,
-        revision: Revision,
-        is_tombstone: bool,
-        key: &[u8],
-        record: &[u8],
-    ) {
+    pub(crate) fn write(&mut self, revision: Revision, is_tombstone: bool, record: &[u8]) {
         if revision.main > self.revision {
             return;
         }
@@ -132,9 +126,11 @@ impl Hasher {
         {
             return;
         }
-        self.hash = crc32c::crc32c_append(self.hash, key);
-        self.hash = crc32c::crc32c_append(self.hash, record);
-        self.bytes += key.len() + record.len();
+        let mark: &[u8] = if is_tombstone { &[schema::TOMBSTONE_MARK] } else { &[] };
+        for part in [&schema::revision_bytes(revision), mark, record] {
+            self.hash = checksum::append(self.hash, part);
+            self.bytes += part.len();
+        }
     }
 
     pub(crate) fn finish(&self) -> KeyValueHash {
@@ -221,13 +217,15 @@ impl KeyValueHashing {
             },
             Stage::Records(mut hasher, from) => {
                 let last = recent.map_or(at, |recent| recent.hash.compact_revision.max(0));
-                let piece = history::piece(&self.shared, from, last, PIECE)?;
+                let mut write = |revision, is_tombstone, record: &[u8]| {
+                    hasher.write(revision, is_tombstone, record);
+                };
+                let piece = history::lend_piece(&self.shared, from, last, PIECE, &mut write)?;
                 if self.shared.retention.oldest() > compacted {
                     return Ok(None);
                 }
                 for entry in piece.entries {
-                    let key = schema::record_key(entry.revision, entry.is_tombstone);
-                    hasher.write(entry.revision, entry.is_tombstone, &key, &entry.record);
+                    hasher.write(entry.revision, entry.is_tombstone, &entry.record);
                 }
                 match piece.next {
                     Some(next) => Stage::Records(hasher, next),
@@ -313,7 +311,7 @@ impl BackendHashing {
         self.engine.scan(table, (from, Bound::Unbounded), |key, value| {
             if table != schema::META || !schema::is_volatile(key) {
                 hash = crc32c::crc32c_append(hash, key);
-                hash = crc32c::crc32c_append(hash, value);
+                hash = checksum::append(hash, value);
             }
             records += 1;
             bytes += key.len() + value.len();

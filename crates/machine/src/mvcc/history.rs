@@ -4,7 +4,7 @@
 //! leaves the tail only when it is durable, so an engine view opened after looking at the tail has
 //! everything that the tail did not have.
 
-use std::ops::Bound;
+use std::ops::{Bound, ControlFlow};
 
 use storage::backend;
 
@@ -12,7 +12,7 @@ use super::outline::Outline;
 use super::shared::{SharedStore, State, Values};
 use super::tail::{Entry, Slot};
 use crate::fault::{Fault, ReadError};
-use crate::{Revision, schema};
+use crate::{Record, Revision, schema};
 
 /// Outlines of deletions that are read while the lock is held once.
 const OUTLINES_MAX: usize = 4;
@@ -33,25 +33,38 @@ pub(crate) struct Piece {
     pub(crate) next: Option<Revision>,
 }
 
-/// Collects until a bound is reached. A piece holds at least one change.
+/// Takes the revision of a change in the engine, whether that is a tombstone, and its record.
+pub(crate) type StoredVisitor<'a> = dyn FnMut(Revision, bool, &[u8]) + 'a;
+
+/// Counts changes until a bound is reached. A piece holds at least one change.
 #[derive(Debug)]
 struct Collector {
+    /// What is left of them.
     bounds: Bounds,
+    /// The changes from the tail.
     entries: Vec<Entry>,
-    bytes: usize,
+    last: Option<Revision>,
 }
 
 impl Collector {
     /// Adds a change; returns whether the piece is full.
     fn push(&mut self, entry: Entry) -> bool {
-        self.bytes += entry.record.len();
+        let is_full = self.count(entry.revision, &entry.record);
         self.entries.push(entry);
-        self.entries.len() >= self.bounds.records_max || self.bytes >= self.bounds.bytes_max
+        is_full
+    }
+
+    fn count(&mut self, revision: Revision, record: &[u8]) -> bool {
+        let Bounds { records_max, bytes_max } = &mut self.bounds;
+        *records_max = records_max.saturating_sub(1);
+        *bytes_max = bytes_max.saturating_sub(record.len());
+        self.last = Some(revision);
+        *records_max == 0 || *bytes_max == 0
     }
 
     /// Returns the piece; if it is not full, the next one begins at `rest`.
     fn finish(self, is_full: bool, rest: Option<Revision>) -> Piece {
-        let after = self.entries.last().map(|last| last.revision.next());
+        let after = self.last.map(|last| last.next());
         Piece { entries: self.entries, next: if is_full { after } else { rest } }
     }
 }
@@ -64,7 +77,24 @@ pub(crate) fn piece(
     until: i64,
     bounds: Bounds,
 ) -> Result<Piece, ReadError> {
-    let mut collector = Collector { bounds, entries: Vec::new(), bytes: 0 };
+    let mut entries = Vec::new();
+    let piece = lend_piece(shared, from, until, bounds, &mut |revision, is_tombstone, record| {
+        let record = Record::copy_from_slice(record);
+        entries.push(Entry { revision, is_tombstone, previous: None, record });
+    })?;
+    Ok(if entries.is_empty() { piece } else { Piece { entries, ..piece } })
+}
+
+/// Like [`piece`], but lends the changes in the engine to `visit`, and returns only those in the
+/// tail. No piece has both.
+pub(crate) fn lend_piece(
+    shared: &SharedStore,
+    from: Revision,
+    until: i64,
+    bounds: Bounds,
+    visit: &mut StoredVisitor<'_>,
+) -> Result<Piece, ReadError> {
+    let mut collector = Collector { bounds, entries: Vec::new(), last: None };
     let mut boundary = {
         let state = shared.state.read();
         match state.tail.first() {
@@ -89,10 +119,10 @@ pub(crate) fn piece(
         if retained.revision < until {
             boundary = Some(Revision::new(retained.revision + 1, 0));
         }
-        let read = read_engine(&retained.engine, from, until, boundary, &mut collector);
+        let read = read_engine(&retained.engine, from, until, boundary, &mut collector, visit);
         shared.retention.checked(&retained, read)?
     } else {
-        read_engine(&engine, from, until, boundary, &mut collector)?
+        read_engine(&engine, from, until, boundary, &mut collector, visit)?
     };
     Ok(collector.finish(is_full, boundary))
 }
@@ -138,20 +168,25 @@ fn read_engine(
     until: i64,
     boundary: Option<Revision>,
     collector: &mut Collector,
+    visit: &mut StoredVisitor<'_>,
 ) -> Result<bool, ReadError> {
     let start = schema::revision_bytes(from);
     let end = boundary.unwrap_or_else(|| Revision::new(until.saturating_add(1), 0));
     let end = schema::revision_bytes(end);
     let range = (Bound::Included(&start[..]), Bound::Excluded(&end[..]));
-    for pair in engine.range(schema::KEY, range) {
-        let (key, value) = pair?;
-        let (revision, is_tombstone) = decode_key(&key)?;
-        let record = value;
-        if collector.push(Entry { revision, is_tombstone, previous: None, record }) {
-            return Ok(true);
+    let mut is_full = Ok(false);
+    engine.scan(schema::KEY, range, |key, record| {
+        is_full = decode_key(key).map(|(revision, is_tombstone)| {
+            visit(revision, is_tombstone, record);
+            collector.count(revision, record)
+        });
+        if matches!(is_full, Ok(false)) {
+            ControlFlow::Continue(())
+        } else {
+            ControlFlow::Break(())
         }
-    }
-    Ok(false)
+    })?;
+    Ok(is_full?)
 }
 
 /// Decodes the key of a stored record.

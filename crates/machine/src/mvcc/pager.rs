@@ -8,15 +8,12 @@ use proto::etcdserverpb::RangeRequest;
 use super::range::{Item, Query, Room, Sorted, sorted};
 use super::retention::Pin;
 use super::shared::{CHUNK_KEYS, CurrentStore, SharedStore};
-use super::view::{Chunk, Hidden, View, item};
+use super::view::{Caching, Chunk, Hidden, View, item};
 use crate::fault::ReadError;
 use crate::{Record, Refusal, Revision};
 
 /// Size of records at which a piece ends at the latest, however few keys it has.
 const PAGE_BYTES: usize = 1 << 20;
-
-/// Maximum number of chunks in a piece. With small records, the switch to another thread takes longer than reading one chunk.
-const CHUNKS_MAX: usize = 4;
 
 /// Size of a list from which on its records are cached only if there is room: otherwise it would
 /// replace what others read.
@@ -35,10 +32,12 @@ pub struct RangePager {
     _pin: Pin,
     header_revision: i64,
     source: Source,
-    /// Size of the records answered so far.
+    /// Size of the records before the position.
     bytes: usize,
-    /// Chunks of keys in the next piece.
-    chunks: usize,
+    /// The most that this has been: the size of the list, once it was measured.
+    bytes_max: usize,
+    /// The number of all keys, once they were counted.
+    count: Option<i64>,
     /// Size of records at which a piece ends.
     page_bytes: usize,
 }
@@ -68,16 +67,21 @@ enum Source {
     Sorted(Listing),
 }
 
+/// Says whether a list leaves out the keys that begin with a listed one, as a listing of a
+/// directory does with the contents of its subdirectories. Such a key ends with a zero byte.
+pub type Prunes = fn(&[u8]) -> bool;
+
 /// The position in the index.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 struct Walk {
-    /// Keys that were collected, and for which their piece had no room. They begin the next one.
-    deferred: Vec<Item>,
     /// The first key that is not collected yet; `None` at the end.
     from: Option<Vec<u8>>,
     /// Number of keys that may still be answered.
     left: usize,
     answered: i64,
+    prunes: Option<Prunes>,
+    /// Whether it has ended at a key beyond the limit.
+    has_more: bool,
 }
 
 /// Sorted keys, and the position among them.
@@ -87,17 +91,24 @@ struct Listing {
     next: usize,
 }
 
+/// A position in a list.
+#[derive(Debug)]
+pub struct Bookmark {
+    walk: Option<Walk>,
+    next: usize,
+    bytes: usize,
+}
+
 /// The keys of a piece.
 #[derive(Debug)]
 pub struct Collected {
     pub(crate) items: Vec<Item>,
-    /// The next key in the index, with which the next piece begins.
-    is_cut: bool,
+    is_last: bool,
     is_resident: bool,
 }
 
 impl Collected {
-    /// Returns whether all records are in memory, so that [`RangePager::read`] reads no disk.
+    /// Returns whether the page can be made from memory, at once.
     pub fn is_resident(&self) -> bool {
         self.is_resident
     }
@@ -116,7 +127,7 @@ impl Walk {
     fn new(request: &RangeRequest) -> Self {
         let query = Query::new(request);
         let from = (!query.is_count_only()).then(|| request.key.to_vec());
-        Self { deferred: Vec::new(), from, left: query.limit(), answered: 0 }
+        Self { from, left: query.limit(), answered: 0, prunes: None, has_more: false }
     }
 }
 
@@ -131,13 +142,29 @@ impl Source {
 impl RangePager {
     pub(crate) fn new(place: Place, pin: Pin, request: RangeRequest, header_revision: i64) -> Self {
         let source = Source::new(&request);
-        let (bytes, chunks, page_bytes) = (0, 1, PAGE_BYTES);
-        Self { place, request, _pin: pin, header_revision, source, bytes, chunks, page_bytes }
+        let (bytes, bytes_max, count, page_bytes) = (0, 0, None, PAGE_BYTES);
+        Self {
+            place,
+            request,
+            _pin: pin,
+            header_revision,
+            source,
+            bytes,
+            bytes_max,
+            count,
+            page_bytes,
+        }
     }
 
     /// Lets later pieces end at `bytes`, if that is less than a mebibyte.
     pub fn shorten_pages(&mut self, bytes: usize) {
         self.page_bytes = bytes.clamp(1, PAGE_BYTES);
+    }
+
+    /// Skips keys in the index, until the list is reset. Only for lists in the order of the keys.
+    pub fn prune(&mut self, prunes: Prunes) {
+        let Source::Index(walk) = &mut self.source else { unreachable!("the list is sorted") };
+        walk.prunes = Some(prunes);
     }
 
     /// Returns whether [`Self::sort`] has to precede the first piece.
@@ -186,191 +213,175 @@ impl RangePager {
         self.header_revision
     }
 
-    /// Finds up to `keys_max` next keys, and looks at a few hundred at most. A long list gets several such chunks at once.
+    /// Returns the position, for [`Self::return_to`].
+    pub fn bookmark(&self) -> Bookmark {
+        let Self { source, bytes, .. } = self;
+        match source {
+            Source::Index(walk) => Bookmark { walk: Some(walk.clone()), next: 0, bytes: *bytes },
+            Source::Sorted(listing) => Bookmark { walk: None, next: listing.next, bytes: *bytes },
+            Source::Unsorted => unreachable!("a list is sorted before its first piece"),
+        }
+    }
+
+    /// Continues at a position that this pager has had since it was last reset.
+    pub fn return_to(&mut self, Bookmark { walk, next, bytes }: Bookmark) {
+        self.bytes = bytes;
+        match (&mut self.source, walk) {
+            (Source::Sorted(listing), None) => listing.next = next,
+            (Source::Index(own), Some(walk)) => *own = walk,
+            _ => unreachable!("the bookmark is of this list"),
+        }
+    }
+
+    /// Finds the keys of the next piece, up to `keys_max` of them, and their records if all are in
+    /// memory. Looks at a few hundred more keys at most.
     pub fn collect(&mut self, keys_max: usize) -> Result<Collected, Refusal> {
+        let mut collected = self.find(keys_max)?;
+        collected.is_resident =
+            Self::fill_from_cache(&self.place.store.load(), &mut collected.items);
+        Ok(collected)
+    }
+
+    /// Like [`Self::collect`], for [`Self::measure`], which needs no records.
+    pub fn find(&mut self, keys_max: usize) -> Result<Collected, Refusal> {
         let shared = self.place.store.load();
-        let view = self.place.view(&shared);
-        let keys_max = keys_max.clamp(1, CHUNK_KEYS);
-        let mut collected = match &mut self.source {
-            Source::Index(walk) => {
-                let (query, mut is_cut) = (Query::new(&self.request), false);
-                let mut items = std::mem::take(&mut walk.deferred);
-                if !items.is_empty() {
-                    view.fill_from_tail(&mut items);
-                }
-                for chunk in 1..=self.chunks {
-                    let room = (chunk * keys_max).saturating_sub(items.len()).min(keys_max);
-                    is_cut = walk.collect(&view, &query, room, &mut items)?;
-                }
-                Collected { items, is_cut, is_resident: false }
-            }
-            Source::Sorted(listing) => listing.collect(&view, keys_max),
+        let (view, query) = (self.place.view(&shared), Query::new(&self.request));
+        let mut piece = Piece {
+            items: Vec::new(),
+            bytes: 0,
+            keys_max: keys_max.max(1),
+            bytes_max: self.page_bytes,
+        };
+        let is_last = match &mut self.source {
+            Source::Index(walk) => walk.collect(&view, &query, &mut piece)?,
+            Source::Sorted(listing) => listing.collect(&view, &mut piece),
             Source::Unsorted => unreachable!("a list is sorted before its first piece"),
         };
-        collected.is_resident = Self::fill_from_cache(&shared, &mut collected.items);
-        Ok(collected)
+        self.bytes += piece.bytes;
+        self.bytes_max = self.bytes_max.max(self.bytes);
+        // Counting the keys beyond a limit can take as long as reading the disk.
+        Ok(Collected { items: piece.items, is_last, is_resident: !is_last })
     }
 
     /// Adds the records of one piece if all are in memory, and otherwise none: thousands of lists may wait for the disk, and
     /// would keep what the cache has dropped meanwhile.
     fn fill_from_cache(shared: &SharedStore, items: &mut [Item]) -> bool {
-        let (mut records, mut bytes) = (Vec::with_capacity(items.len()), 0);
+        let mut records = Vec::with_capacity(items.len());
         for item in &*items {
-            if bytes >= PAGE_BYTES {
-                break;
-            }
             let record = item.record.clone().or_else(|| shared.cache.get(item.found.modified));
             let Some(record) = record else { return false };
-            bytes += record.len();
             records.push(record);
         }
         items.iter_mut().zip(records).for_each(|(item, record)| item.record = Some(record));
         true
     }
 
-    /// Reads the records of the collected keys, up to about a mebibyte. Keys beyond that
-    /// begin the next piece.
+    /// Reads the records of the collected keys.
     pub fn read(&mut self, collected: Collected) -> Result<Page, ReadError> {
-        let keeps =
-            self.bytes < CACHED_BYTES_MAX || self.place.store.load().cache.has_room(PAGE_BYTES);
-        self.page(collected, |view, query, item| {
-            let record = if keeps { view.record_of(item)? } else { view.record_once(item)? };
-            Ok((record.len(), query.answered(record)?))
-        })
-    }
-
-    /// Like [`Self::read`], but returns only the length of each record, which takes neither a copy
-    /// nor decompression.
-    pub fn measure(&mut self, collected: Collected) -> Result<Page<usize>, ReadError> {
-        let keys_only = self.request.keys_only;
-        self.page(collected, |view, query, item| {
-            if keys_only {
-                let record = view.record_once(item)?;
-                return Ok((record.len(), query.answered(record)?.len()));
-            }
-            view.len_of(&item).map(|len| (len, len))
-        })
-    }
-
-    /// Makes a page with `answer`, which also returns the length of the stored record.
-    fn page<T>(
-        &mut self,
-        collected: Collected,
-        answer: impl Fn(&mut View<'_>, &Query<'_>, Item) -> Result<(usize, T), ReadError>,
-    ) -> Result<Page<T>, ReadError> {
         let shared = self.place.store.load();
-        let mut view = self.place.view(&shared);
-        let query = Query::new(&self.request);
-        let Collected { items, is_cut, is_resident } = collected;
-        let mut items = items.into_iter();
-        let mut kvs = Vec::with_capacity(items.len());
-        let mut bytes = 0;
-        while bytes < self.page_bytes
-            && let Some(item) = items.next()
-        {
-            let (len, answered) = answer(&mut view, &query, item)?;
-            bytes += len;
-            kvs.push(answered);
-        }
-        self.bytes += bytes;
-        self.chunks = if is_resident || self.bytes < CACHED_BYTES_MAX {
-            1
-        } else {
-            (kvs.len() * self.page_bytes / bytes.max(1) / CHUNK_KEYS).clamp(1, CHUNKS_MAX)
-        };
-        let end = match &mut self.source {
-            Source::Index(walk) => {
-                // The list may wait for long, and must not keep records that others have dropped.
-                walk.deferred = items.map(|item| Item { record: None, ..item }).collect();
-                walk.advance(kvs.len(), is_cut, &view, &query)?
-            }
-            Source::Sorted(listing) => listing.advance(kvs.len()),
+        let keeps = self.bytes_max < CACHED_BYTES_MAX || shared.cache.has_room(PAGE_BYTES);
+        let caching = if keeps { Caching::Keep } else { Caching::Bypass };
+        let kvs = self.place.view(&shared).records(collected.items, caching)?;
+        Ok(Page { kvs, end: collected.is_last.then(|| self.end()).transpose()? })
+    }
+
+    /// Like [`Self::read`], but returns only the length of each record, which the key index has.
+    pub fn measure(&mut self, collected: Collected) -> Result<Page<usize>, ReadError> {
+        let kvs = collected.items.into_iter().map(|item| item.len()).collect();
+        Ok(Page { kvs, end: collected.is_last.then(|| self.end()).transpose()? })
+    }
+
+    /// Returns [`Page::end`] after the last piece.
+    fn end(&mut self) -> Result<(bool, i64), Refusal> {
+        let walk = match &self.source {
+            Source::Index(walk) => walk,
+            Source::Sorted(Listing { sorted, .. }) => return Ok((sorted.more, sorted.count)),
             Source::Unsorted => unreachable!("its keys were collected"),
         };
-        Ok(Page { kvs, end })
+        let query = Query::new(&self.request);
+        if !walk.has_more && !query.has_filters() && !query.is_count_only() {
+            return Ok((false, walk.answered));
+        }
+        let count = || self.place.view(&self.place.store.load()).count(query.keys);
+        let count = self.count.map_or_else(count, Ok)?;
+        Ok((walk.has_more, *self.count.insert(count)))
+    }
+}
+
+/// The keys of a piece while they are collected.
+struct Piece {
+    items: Vec<Item>,
+    bytes: usize,
+    keys_max: usize,
+    bytes_max: usize,
+}
+
+impl Piece {
+    fn is_full(&self) -> bool {
+        self.items.len() >= self.keys_max || self.bytes >= self.bytes_max
+    }
+
+    fn push(&mut self, item: Item) {
+        self.bytes += item.len();
+        self.items.push(item);
     }
 }
 
 impl Listing {
-    fn collect(&self, view: &View<'_>, keys_max: usize) -> Collected {
-        let rest = &self.sorted.items[self.next..];
-        let mut items = rest[..keys_max.min(rest.len())].to_vec();
-        view.fill_from_tail(&mut items);
-        Collected { items, is_cut: false, is_resident: false }
-    }
-
-    fn advance(&mut self, answered: usize) -> Option<(bool, i64)> {
-        self.next += answered;
-        let is_last = self.next == self.sorted.items.len();
-        is_last.then_some((self.sorted.more, self.sorted.count))
+    /// Fills `piece`; returns whether it is the last one.
+    fn collect(&mut self, view: &View<'_>, piece: &mut Piece) -> bool {
+        while !piece.is_full()
+            && let Some(item) = self.sorted.items.get(self.next)
+        {
+            piece.push(item.clone());
+            self.next += 1;
+        }
+        for items in piece.items.chunks_mut(CHUNK_KEYS) {
+            view.fill_from_tail(items);
+        }
+        self.next == self.sorted.items.len()
     }
 }
 
 impl Walk {
-    /// Adds keys while the lock is held once. Returns whether it has stopped at a further key.
+    /// Adds keys to `piece`, a chunk for each lock; returns whether it is the last one.
     fn collect(
         &mut self,
         view: &View<'_>,
         query: &Query<'_>,
-        keys_max: usize,
-        items: &mut Vec<Item>,
+        piece: &mut Piece,
     ) -> Result<bool, Refusal> {
-        let Some(from) = self.from.take() else {
-            return Ok(false);
-        };
         let is_index_only = query.is_index_only();
-        // 0 if only the question is left whether there are more keys.
-        let items_max = (items.len() + keys_max).min(self.left);
-        // A keys-only record is a copy of its key, so long keys would take much memory.
-        let made_bytes =
-            |item: &Item| item.record.as_ref().filter(|_| is_index_only).map_or(0, Record::len);
-        let mut bytes: usize = items.iter().map(made_bytes).sum();
-        let mut next = None;
-        let chunk = view.scan_chunk(query.keys, &from, &mut |key, found, record| {
-            if !query.admits(&found) {
-                return ControlFlow::Continue(());
+        let mut visits = 0;
+        while visits < piece.keys_max.max(CHUNK_KEYS)
+            && let Some(from) = self.from.take()
+        {
+            let mut is_pruned = false;
+            let chunk = view.scan_chunk(query.keys, &from, &mut |key, found, record| {
+                if !query.admits(&found) {
+                    return ControlFlow::Continue(());
+                }
+                self.has_more = self.left == 0;
+                if self.has_more || piece.is_full() {
+                    self.from = (!self.has_more).then(|| key.to_vec());
+                    return ControlFlow::Break(());
+                }
+                piece.push(item(key, found, record, is_index_only));
+                (self.left, self.answered) = (self.left - 1, self.answered + 1);
+                is_pruned = self.prunes.is_some_and(|prunes| prunes(key));
+                if is_pruned {
+                    let name = key.strip_suffix(b"\0").expect("only such keys are pruned");
+                    self.from = Some([name, b"\x01"].concat());
+                    return ControlFlow::Break(());
+                }
+                ControlFlow::Continue(())
+            })?;
+            match chunk {
+                Chunk::Next(next) => (self.from, visits) = (Some(next), visits + CHUNK_KEYS),
+                Chunk::Stopped if is_pruned => visits += 1,
+                Chunk::Stopped | Chunk::Done => break,
             }
-            if items.len() == items_max || bytes >= PAGE_BYTES {
-                next = Some(key.to_vec());
-                return ControlFlow::Break(());
-            }
-            let item = item(key, found, record, is_index_only);
-            bytes += made_bytes(&item);
-            items.push(item);
-            ControlFlow::Continue(())
-        })?;
-        let is_cut = match chunk {
-            Chunk::Done => false,
-            Chunk::Stopped => true,
-            Chunk::Next(following) => {
-                next = Some(following);
-                false
-            }
-        };
-        self.from = next;
-        Ok(is_cut)
-    }
-
-    /// Counts the `answered` records; returns the end of the range if this was the last piece.
-    fn advance(
-        &mut self,
-        answered: usize,
-        is_cut: bool,
-        view: &View<'_>,
-        query: &Query<'_>,
-    ) -> Result<Option<(bool, i64)>, ReadError> {
-        self.left -= answered;
-        self.answered += i64::try_from(answered).expect("a page's length fits");
-        if !self.deferred.is_empty() {
-            return Ok(None);
         }
-        let more = is_cut && self.left == 0;
-        if self.from.is_some() && !more {
-            return Ok(None);
-        }
-        self.from = None;
-        let is_counted = !more && !query.has_filters() && !query.is_count_only();
-        let count = if is_counted { self.answered } else { view.count(query.keys)? };
-        Ok(Some((more, count)))
+        Ok(self.from.is_none())
     }
 }

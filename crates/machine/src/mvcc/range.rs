@@ -11,7 +11,7 @@ use proto::etcdserverpb::range_request::{SortOrder, SortTarget};
 
 use super::key_index::{End, Found};
 use super::record::KeyValue;
-use super::view::{View, item};
+use super::view::{Caching, View, item};
 use crate::fault::{Fault, ReadError};
 use crate::outcome::RangeReply;
 use crate::{Record, schema};
@@ -164,9 +164,9 @@ impl<'a> Query<'a> {
             && within(found.created, request.min_create_revision, request.max_create_revision)
     }
 
-    /// Returns whether the index is sufficient for keys without a lease.
+    /// Returns whether the answered records are made from the index.
     pub(crate) fn is_index_only(&self) -> bool {
-        self.request.keys_only && self.target != SortTarget::Value
+        self.request.keys_only
     }
 
     pub(crate) fn is_count_only(&self) -> bool {
@@ -181,11 +181,6 @@ impl<'a> Query<'a> {
 
     fn is_by_value(&self) -> bool {
         self.target == SortTarget::Value
-    }
-
-    /// Returns the form of a record that is answered.
-    pub(crate) fn answered(&self, record: Record) -> Result<Record, Fault> {
-        if self.request.keys_only { without_value(record) } else { Ok(record) }
     }
 
     fn compare(&self, a: &Item, b: &Item) -> Ordering {
@@ -209,6 +204,11 @@ pub(crate) struct Item {
 }
 
 impl Item {
+    /// Returns the length of the record that is answered.
+    pub(crate) fn len(&self) -> usize {
+        self.record.as_ref().map_or(self.found.len, Record::len)
+    }
+
     /// Returns the size of an item while it is kept. A record that it does not own is counted
     /// elsewhere.
     pub(crate) fn bytes_held(&self, owns_record: bool) -> usize {
@@ -239,18 +239,8 @@ pub(crate) fn range(
         return Ok(RangeReply { kvs: vec![], more: false, count: view.count(query.keys)? });
     }
     let Sorted { items, more, count } = sorted(view, &query, room)?;
-    let mut kvs = Vec::with_capacity(items.len());
-    for item in items {
-        let item = if item.record.is_none() && query.is_by_value() {
-            view.item_of(item.found)
-        } else {
-            item
-        };
-        let record = view.record_of(item)?;
-        hold(room, record.len())?;
-        kvs.push(query.answered(record)?);
-    }
-    Ok(RangeReply { kvs, more, count })
+    hold(room, items.iter().map(Item::len).sum())?;
+    Ok(RangeReply { kvs: view.records(items, Caching::Keep)?, more, count })
 }
 
 /// The keys to answer, in order, and the rest of the answer.
@@ -274,7 +264,7 @@ pub(crate) fn sorted(
     };
     let more = items.len() > query.limit();
     if query.is_by_value() {
-        items = sort_by_value(view, query, items)?;
+        items = sort_by_value(view, query, &items)?;
     } else {
         sort(query, &mut items);
     }
@@ -355,37 +345,36 @@ fn sort(query: &Query<'_>, items: &mut [Item]) {
 fn sort_by_value(
     view: &mut View<'_>,
     query: &Query<'_>,
-    items: Vec<Item>,
+    items: &[Item],
 ) -> Result<Vec<Item>, ReadError> {
-    let (mut items, mut runs) = (items.into_iter().peekable(), Vec::new());
-    while items.peek().is_some() {
-        let (mut run, mut bytes) = (Vec::new(), 0);
-        while bytes < RUN_BYTES
-            && let Some(item) = items.next()
-        {
-            let valued = Valued::read(view, item)?;
-            bytes += size_of::<Valued>() + valued.record_len;
-            run.push(valued);
+    let (mut rest, mut runs) = (items, Vec::new());
+    while !rest.is_empty() {
+        let (mut count, mut bytes) = (0, 0);
+        while bytes < RUN_BYTES && count < rest.len() {
+            bytes += size_of::<Valued<'_>>() + rest[count].found.len;
+            count += 1;
         }
+        let part = rest.split_off(..count).expect("they were counted");
+        let mut run = Valued::read(view, part)?;
         run.sort_by(|a, b| a.compare(b, query));
-        runs.push(run.iter().take(query.limit()).map(|it| it.found).collect::<Vec<_>>());
+        runs.push(run.iter().take(query.limit()).map(|it| it.item).collect::<Vec<_>>());
     }
-    drop(items);
     while runs.len() > 1 {
         let merged = runs.chunks(MERGED_RUNS).map(|runs| merge(view, query, runs));
         runs = merged.collect::<Result<_, _>>()?;
     }
-    Ok(runs.into_iter().flatten().map(|found| Item { found, record: None }).collect())
+    Ok(runs.into_iter().flatten().cloned().collect())
 }
 
 /// Merges sorted runs up to the limit. Of equal values, that of the earlier run comes first.
-fn merge(
+fn merge<'a>(
     view: &mut View<'_>,
     query: &Query<'_>,
-    runs: &[Vec<Found>],
-) -> Result<Vec<Found>, ReadError> {
-    let mut next_of = |run: &mut std::slice::Iter<'_, Found>| {
-        run.next().map(|&found| Valued::read(view, view.item_of(found))).transpose()
+    runs: &[Vec<&'a Item>],
+) -> Result<Vec<&'a Item>, ReadError> {
+    let mut next_of = |run: &mut std::slice::Iter<'_, &'a Item>| {
+        let next = run.next().map_or(&[][..], |item| std::slice::from_ref(*item));
+        Valued::read(view, next).map(|mut one| one.pop())
     };
     let mut runs: Vec<_> = runs.iter().map(|run| run.iter()).collect();
     let mut heads = runs.iter_mut().map(&mut next_of).collect::<Result<Vec<_>, _>>()?;
@@ -393,39 +382,33 @@ fn merge(
     while merged.len() < query.limit() {
         let left = heads.iter().enumerate().filter_map(|(run, head)| Some((run, head.as_ref()?)));
         let Some((run, least)) = left.min_by(|a, b| a.1.compare(b.1, query)) else { break };
-        merged.push(least.found);
+        merged.push(least.item);
         heads[run] = next_of(&mut runs[run])?;
     }
     Ok(merged)
 }
 
 /// A key with its value.
-struct Valued {
-    found: Found,
+struct Valued<'a> {
+    item: &'a Item,
     value: Record,
-    record_len: usize,
 }
 
-impl Valued {
-    fn read(view: &mut View<'_>, item: Item) -> Result<Self, ReadError> {
-        let found = item.found;
-        let record = view.record_of(item)?;
-        Ok(Self {
-            found,
-            value: record.slice_ref(decode(&record)?.value),
-            record_len: record.len(),
-        })
+impl<'a> Valued<'a> {
+    fn read(view: &mut View<'_>, items: &'a [Item]) -> Result<Vec<Self>, ReadError> {
+        // The record of an item lacks its value if only keys are answered.
+        let stored = items.iter().map(|item| view.item_of(item.found)).collect();
+        let mut valued = Vec::with_capacity(items.len());
+        for (item, record) in items.iter().zip(view.records(stored, Caching::Keep)?) {
+            valued.push(Self { item, value: record.slice_ref(decode(&record)?.value) });
+        }
+        Ok(valued)
     }
 
     fn compare(&self, other: &Self, query: &Query<'_>) -> Ordering {
         let ascending = self.value.cmp(&other.value);
         if query.order == Order::Descending { ascending.reverse() } else { ascending }
     }
-}
-
-fn without_value(record: Record) -> Result<Record, Fault> {
-    let fields = decode(&record)?;
-    Ok(if fields.value.is_empty() { record } else { KeyValue { value: &[], ..fields }.encode() })
 }
 
 /// Decodes a stored record.

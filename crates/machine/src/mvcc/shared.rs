@@ -277,39 +277,23 @@ impl<'a> Values<'a> {
         revision: Revision,
         at: Revision,
     ) -> Result<Record, ReadError> {
-        self.find(revision, at, Finder::get, |record| record)
-    }
-
-    /// Returns the length of the record that [`Self::fetch_once`] would return.
-    pub(crate) fn len_of(&mut self, revision: Revision, at: Revision) -> Result<usize, ReadError> {
-        self.find(revision, at, Finder::len_of, |record| record.len())
-    }
-
-    fn find<T>(
-        &mut self,
-        revision: Revision,
-        at: Revision,
-        read: impl Fn(&mut Finder, &[u8]) -> Result<Option<T>, storage::Fault>,
-        of_record: impl Fn(Record) -> T,
-    ) -> Result<T, ReadError> {
         let key = schema::revision_bytes(revision);
         let newest = |shared: &SharedStore| shared.backend.reader()?.finder(schema::KEY);
         let engine = self.engine.take().map_or_else(|| newest(self.shared), Ok)?;
-        let mut found = read(self.engine.insert(engine), &key)?;
+        let mut found = self.engine.insert(engine).get(&key)?;
         if found.is_none() {
             match self.outlined(revision) {
-                Ok(Some(record)) => return Ok(of_record(record)),
+                Ok(Some(record)) => return Ok(record),
                 // The outline may have been committed, and its source compacted, meanwhile.
                 Ok(None) | Err(ReadError::Refused(_)) => {}
                 Err(error) => return Err(error),
             }
-            found = read(self.engine.insert(newest(self.shared)?), &key)?;
+            found = self.engine.insert(newest(self.shared)?).get(&key)?;
         }
         if found.is_none()
             && let Some(retained) = self.shared.retention.view_after(at)
         {
-            let finder = retained.engine.finder(schema::KEY);
-            let record = finder.and_then(|mut finder| read(&mut finder, &key));
+            let record = retained.engine.get(schema::KEY, &key);
             found = self.shared.retention.checked(&retained, record)?;
         }
         let Some(record) = found else {

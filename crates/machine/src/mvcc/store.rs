@@ -168,10 +168,10 @@ impl WriteTxn<'_> {
         let (revision, is_long) = (self.next_revision(), self.is_long());
         let (Value::Given(bytes) | Value::Kept(bytes)) = value;
         let mut state = self.store.shared.state.write();
-        let Put { created, version, previous } = state.index.put(key, revision, lease);
         let mod_revision = revision.main;
-        let fields =
-            KeyValue { key, create_revision: created, mod_revision, version, value: bytes, lease };
+        let given = KeyValue { key, mod_revision, value: bytes, lease, ..KeyValue::default() };
+        let Put { created, version, previous } = state.index.put(&given, revision);
+        let fields = KeyValue { create_revision: created, version, ..given };
         let record_len = fields.encoded_len();
         let effect = if previous.is_some() { KeyEffect::Updated } else { KeyEffect::Created };
         state.count(key, stored_bytes(record_len, false), effect);

@@ -10,8 +10,8 @@ use super::key_index::{End, Found};
 use super::range::{Item, Keys, successor};
 use super::record::KeyValue;
 use super::shared::{CHUNK_KEYS, SharedStore, Values, position};
-use crate::fault::ReadError;
-use crate::{Record, Refusal, Revision};
+use crate::fault::{Fault, ReadError};
+use crate::{Record, Refusal, Revision, schema};
 
 /// How a chunk of a scan has ended.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -22,6 +22,14 @@ pub(crate) enum Chunk {
     Stopped,
     /// The beginning of the next chunk.
     Next(Vec<u8>),
+}
+
+/// What a read of many records does with the value cache.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Caching {
+    Keep,
+    /// For a list that exceeds the cache, which has little of it.
+    Bypass,
 }
 
 /// Called for each key of a scan, under the lock, with the record if it is in the tail.
@@ -134,7 +142,7 @@ impl<'a> View<'a> {
         }
     }
 
-    /// Like [`Self::record_of`], but without the cache, which has little of a list that exceeds it.
+    /// Like [`Self::record_of`], but without the cache.
     pub(crate) fn record_once(&mut self, item: Item) -> Result<Record, ReadError> {
         match item.record {
             Some(record) => Ok(record),
@@ -142,12 +150,33 @@ impl<'a> View<'a> {
         }
     }
 
-    /// Returns the length of the record of a key found before.
-    pub(crate) fn len_of(&mut self, item: &Item) -> Result<usize, ReadError> {
-        match &item.record {
-            Some(record) => Ok(record.len()),
-            None => self.values.len_of(item.found.modified, self.at),
+    /// Returns the records of keys found before, in the order of `items`.
+    ///
+    /// The records are read in the order of their revisions, which is that of the file. So
+    /// neighbors there share a search and a system call, however far apart their keys are.
+    pub(crate) fn records(
+        &mut self,
+        mut items: Vec<Item>,
+        caching: Caching,
+    ) -> Result<Vec<Record>, ReadError> {
+        let mut missing: Vec<_> = items.iter_mut().filter(|item| item.record.is_none()).collect();
+        missing.sort_unstable_by_key(|item| item.found.modified);
+        for item in missing {
+            let Found { modified, len, .. } = item.found;
+            let record = match caching {
+                Caching::Keep => self.values.fetch(modified, self.at)?,
+                Caching::Bypass => self.values.fetch_once(modified, self.at)?,
+            };
+            // A response has announced its length by now.
+            if record.len() != len {
+                let Revision { main, sub } = modified;
+                let what =
+                    format!("revision {main}.{sub} has another length than in the key index");
+                return Err(Fault::backend(schema::KEY, what).into());
+            }
+            item.record = Some(record);
         }
+        Ok(items.into_iter().map(|item| item.record.expect("all were read")).collect())
     }
 
     /// Counts the selected keys.

@@ -114,7 +114,7 @@ pub fn is_volatile(key: &[u8]) -> bool {
 pub const REVISION_BYTES: usize = 17;
 /// Bytes of a tombstone's key.
 pub const TOMBSTONE_BYTES: usize = 18;
-const TOMBSTONE_MARK: u8 = b't';
+pub(crate) const TOMBSTONE_MARK: u8 = b't';
 
 /// Encodes a revision: main and sub, big-endian, separated by an underscore.
 ///

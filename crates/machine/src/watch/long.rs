@@ -70,10 +70,10 @@ impl EventPager {
         Ok(events)
     }
 
-    /// Like [`Self::read`], but returns the encoded length, which takes no decompression.
+    /// Like [`Self::read`], but returns the encoded length, which reads no previous record.
     pub fn measure(&mut self) -> Result<usize, ReadError> {
-        self.page(|view, event, previous| {
-            Ok(event.encoded_len_with(previous.map(|item| view.len_of(&item)).transpose()?))
+        self.page(|_view, event, previous| {
+            Ok(event.encoded_len_with(previous.map(|item| item.found.len)))
         })
     }
 

@@ -1,9 +1,9 @@
 //! Responses with many records: of a range, a transaction, or a write with `prev_kv`.
 //!
-//! A gRPC message announces its length first. Lists that are too large to hold, or find no room to
-//! be held, are therefore read twice: once to measure them, once to send them, both times at one
-//! revision and page by page, and never faster than the client takes them. A sorted list holds its
-//! keys' revisions in their order until then, not its records.
+//! A gRPC message announces its length first. The key index has the length of each record, so a
+//! list is measured without the disk. Lists that are too large to hold, or find no room to be held,
+//! are then read page by page, at one revision, and never faster than the client takes them. A
+//! sorted list holds its keys' revisions in their order until then, not its records.
 //!
 //! Slow readers keep their memory for long, so a response takes less of it the less is free. For
 //! example, the first list gets 2 MiB of a free budget of 256 MiB, and the 300th gets 256 KiB.
@@ -144,24 +144,39 @@ async fn read(
     let (mut measures, mut held) = (Vec::new(), Some(vec![Vec::new(); readers.len()]));
     for (number, reader) in readers.iter_mut().enumerate() {
         let (mut measure, mut has_ended) = (Measure::default(), false);
-        while !has_ended {
-            if earlier_len + measure.len > MESSAGE_BYTES_MAX {
-                return Err(errors::answer_too_large(earlier_len + measure.len, MESSAGE_BYTES_MAX));
-            }
-            let Some(lists) = &mut held else {
-                let Page { kvs, end } = reader.measure().await?;
-                measure.add(kvs.into_iter(), end);
-                has_ended = end.is_some();
-                continue;
-            };
+        // Records from memory cost nothing if they are dropped again, so a cached list is walked once.
+        while !has_ended
+            && !reader.has_waited()
+            && let Some(lists) = &mut held
+        {
             let Page { kvs, end } = reader.next().await?;
             let page_len = measure.add(kvs.iter().map(|record| record.len()), end);
             has_ended = end.is_some();
             lists[number].extend(kvs);
-            if !account.take(page_len) || account.taken() - sorted_bytes > held_bytes_max {
-                held = None;
+            held.take_if(|_| !account.take(page_len) || earlier_len + measure.len > held_bytes_max);
+        }
+        if !has_ended {
+            let read_len = measure.len;
+            if held.is_none() {
                 account.shrink_to(sorted_bytes);
             }
+            let add = |Page { kvs, end }: Page<usize>| {
+                measure.add(kvs.into_iter(), end);
+                let len = earlier_len + measure.len;
+                if len > MESSAGE_BYTES_MAX {
+                    return Err(errors::answer_too_large(len, MESSAGE_BYTES_MAX));
+                }
+                Ok(())
+            };
+            reader.measure_rest(add).await?;
+            held.take_if(|_| {
+                earlier_len + measure.len > held_bytes_max || !account.take(measure.len - read_len)
+            });
+        }
+        while !has_ended && let Some(lists) = &mut held {
+            let Page { kvs, end } = reader.next().await?;
+            has_ended = end.is_some();
+            lists[number].extend(kvs);
         }
         earlier_len += measure.len;
         measures.push(measure);

@@ -2,7 +2,7 @@
 
 use std::rc::Rc;
 
-use machine::{Collected, Page, RangePager, ReadError};
+use machine::{Collected, Page, Prunes, RangePager, ReadError, Refusal};
 use rpc::api::errors;
 use rpc::api::status::Status;
 use rpc::budget::{Account, Budget};
@@ -15,6 +15,9 @@ use crate::worker_pool::{WorkerPool, Workers};
 
 /// Keys of a page. The serving thread looks them up, and has other calls to serve.
 const PAGE_KEYS: usize = 256;
+/// The same after a page from the disk: with small records, the switch to another thread takes
+/// longer than reading a few hundred.
+const DISK_PAGE_KEYS: usize = 1024;
 /// What a page takes of the thread's queue.
 const PAGE_COST: Cost = Cost { units: 64, bytes: 0 };
 /// Pages of a list that are read like a get. The threads for long work read a longer list.
@@ -92,6 +95,8 @@ pub(crate) struct PageReader {
     /// Lent to other threads while they read the disk.
     pager: Option<RangePager>,
     pages_read: usize,
+    /// Whether the last page has needed another thread.
+    has_waited: bool,
 }
 
 impl PageReader {
@@ -101,7 +106,13 @@ impl PageReader {
         permit: Option<&Permit<'_>>,
     ) -> Self {
         let permit = permit.map(|permit| Box::new(permit.to_owned()));
-        Self { context: Rc::clone(context), permit, pager: Some(pager), pages_read: 0 }
+        Self {
+            context: Rc::clone(context),
+            permit,
+            pager: Some(pager),
+            pages_read: 0,
+            has_waited: false,
+        }
     }
 
     fn pager(&mut self) -> &mut RangePager {
@@ -111,6 +122,11 @@ impl PageReader {
     /// Lets later pages end at `bytes`.
     pub(crate) fn shorten_pages(&mut self, bytes: usize) {
         self.pager().shorten_pages(bytes);
+    }
+
+    /// [`RangePager::prune`].
+    pub(crate) fn prune(&mut self, prunes: Prunes) {
+        self.pager().prune(prunes);
     }
 
     /// Sorts the keys on another thread; also returns whether `account` had room for them.
@@ -128,18 +144,38 @@ impl PageReader {
         }
     }
 
-    /// Like [`Self::next`], but returns the length of each record.
-    pub(crate) async fn measure(&mut self) -> Result<Page<usize>, Status> {
-        self.next_with(RangePager::measure).await
+    /// Returns whether the last page came from the disk.
+    pub(crate) fn has_waited(&self) -> bool {
+        self.has_waited
+    }
+
+    /// Passes the lengths of the remaining pages to `add`, and leaves those pages to be read.
+    pub(crate) async fn measure_rest(
+        &mut self,
+        mut add: impl FnMut(Page<usize>) -> Result<(), Status>,
+    ) -> Result<(), Status> {
+        let (bookmark, pages_read, has_waited) =
+            (self.pager().bookmark(), self.pages_read, self.has_waited);
+        let mut has_ended = false;
+        while !has_ended {
+            let page = self.next_with(|it| it.find(DISK_PAGE_KEYS), RangePager::measure).await?;
+            has_ended = page.end.is_some();
+            add(page)?;
+        }
+        self.pager().return_to(bookmark);
+        (self.pages_read, self.has_waited) = (pages_read, has_waited);
+        Ok(())
     }
 
     /// Reads the next page. The pager's pin may have expired, and the disk may fail.
     pub(crate) async fn next(&mut self) -> Result<Page, Status> {
-        self.next_with(RangePager::read).await
+        let keys = if self.has_waited { DISK_PAGE_KEYS } else { PAGE_KEYS };
+        self.next_with(|pager| pager.collect(keys), RangePager::read).await
     }
 
     async fn next_with<T: Send + 'static>(
         &mut self,
+        collect: impl FnOnce(&mut RangePager) -> Result<Collected, Refusal>,
         read: fn(&mut RangePager, Collected) -> Result<Page<T>, ReadError>,
     ) -> Result<Page<T>, Status> {
         self.context.runtime.yield_now().await;
@@ -147,7 +183,8 @@ impl PageReader {
             wait_for_page(&self.context, permit).await;
         }
         let mut pager = self.pager.take().ok_or(errors::STOPPED)?;
-        let collected = pager.collect(PAGE_KEYS).map_err(IntoStatus::into_status)?;
+        let collected = collect(&mut pager).map_err(IntoStatus::into_status)?;
+        self.has_waited = !collected.is_resident();
         let (pager, page) = if collected.is_resident() {
             let page = read(&mut pager, collected);
             (pager, page)

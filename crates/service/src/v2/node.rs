@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use machine::{Record, RecordFields};
 use prost::Message;
 use proto::mvccpb::KeyValue;
 use rpc::api::errors::not_of_v2;
@@ -172,9 +173,19 @@ impl Node {
 
     /// Decodes the record of a node's key.
     pub(super) fn decode(record: &KeyValue) -> Result<Self, Status> {
-        let (path, is_directory) =
-            Area::Nodes.path_of(&record.key).ok_or_else(|| not_of_v2(&record.key))?;
-        Ok(Stored::decode_from(record)?.node(path, is_directory, record.mod_revision))
+        Self::of_fields(&record.key, record.value.clone(), record.mod_revision)
+    }
+
+    /// Like [`Self::decode`], for a record as the store has it.
+    pub(super) fn of_record(record: &Record) -> Result<Self, Status> {
+        let fields = RecordFields::decode(record).ok_or_else(|| not_of_v2(b""))?;
+        Self::of_fields(fields.key, record.slice_ref(fields.value), fields.mod_revision)
+    }
+
+    fn of_fields(key: &[u8], value: Bytes, revision: i64) -> Result<Self, Status> {
+        let (path, is_directory) = Area::Nodes.path_of(key).ok_or_else(|| not_of_v2(key))?;
+        let stored = Stored::decode(value).map_err(|_error| not_of_v2(key))?;
+        Ok(stored.node(path, is_directory, revision))
     }
 
     /// The node of an event that has deleted this one at `index`.

@@ -72,13 +72,23 @@ impl Area {
 
     /// The path of a key of this area, and whether it is a directory's.
     pub(super) fn path_of(self, key: &[u8]) -> Option<(Path, bool)> {
-        let text = std::str::from_utf8(key.strip_prefix(self.prefix())?).ok()?;
-        let (path, is_directory) = match text.strip_suffix('\0') {
-            Some(path) => (path, true),
-            None => (text, false),
-        };
-        Some((Path(path.replace('\0', "/")), is_directory))
+        let path = key.strip_prefix(self.prefix())?;
+        let is_directory = is_directory_key(path);
+        let path = &path[..path.len() - usize::from(is_directory)];
+        let path = path.iter().map(|&byte| if byte == 0 { b'/' } else { byte }).collect();
+        Some((Path(String::from_utf8(path).ok()?), is_directory))
     }
+}
+
+/// Returns whether the key of a node is that of a directory.
+pub(super) fn is_directory_key(key: &[u8]) -> bool {
+    key.ends_with(b"\0")
+}
+
+/// Returns whether the key of a node is that of a directory whose name begins with an underscore.
+pub(super) fn is_hidden_directory_key(key: &[u8]) -> bool {
+    let name = key.strip_suffix(b"\0").and_then(|key| key.rsplit(|byte| *byte == 0).next());
+    name.is_some_and(|name| name.starts_with(b"_"))
 }
 
 impl Path {
@@ -140,6 +150,15 @@ impl Path {
     /// Whether the node is in this directory or further below.
     pub fn contains(&self, other: &Self) -> bool {
         other.0.strip_prefix(&self.0).is_some_and(|rest| rest.starts_with('/'))
+    }
+
+    /// Whether the node is directly in `directory`, or directly in a directory above that one.
+    pub(super) fn is_in_or_above(&self, directory: &Self) -> bool {
+        let parent = self.0.rsplit_once('/').map_or("", |(parent, _)| parent);
+        directory
+            .0
+            .strip_prefix(parent)
+            .is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
     }
 
     /// Whether a node below this directory is hidden from those who ask for the whole directory: its name, or that of a directory

@@ -10,12 +10,13 @@ use rpc::api::status::Status;
 
 use super::error::{Error, ErrorCode};
 use super::node::{Node, missing_directory};
-use super::path::{Area, Path};
+use super::path::{Area, Path, is_directory_key, is_hidden_directory_key};
 use crate::admission::Permit;
 use crate::admission::counted::{Counted, counted};
 use crate::context::Context;
 use crate::into_status::IntoStatus;
 use crate::records::{self, record_of};
+use crate::requests::prefix_end;
 use crate::response::pages::PageReader;
 
 /// The nodes as of one revision.
@@ -192,41 +193,32 @@ impl List {
 
     async fn read_page(&mut self) -> Result<Vec<Node>, Status> {
         let Position { innermost, next, is_complete } = &mut self.position;
+        let prunes = if self.is_recursive { is_hidden_directory_key } else { is_directory_key };
         let mut pages = match self.pages.take() {
             Some(pages) => pages,
             None => self.tree.pages(Some(&self.permit), next.clone(), self.end.clone())?,
         };
+        pages.prune(prunes);
         let page = pages.next().await?;
-        let (mut nodes, mut last) = (Vec::new(), None);
+        let mut nodes = Vec::with_capacity(page.kvs.len());
         for record in &page.kvs {
-            let record = record_of(record)?;
-            last = Some(record.key.clone());
-            if record.key < *next {
-                continue;
-            }
-            let node = Node::decode(&record)?;
-            let parent = node.path.parent().unwrap_or_default();
-            if parent != *innermost && !parent.contains(innermost) {
-                return Err(missing_directory(&parent));
+            let node = Node::of_record(record)?;
+            if !node.path.is_in_or_above(innermost) {
+                return Err(missing_directory(&node.path.parent().unwrap_or_default()));
             }
             if node.is_directory {
                 innermost.clone_from(&node.path);
             }
-            let is_hidden = self.directory.hides(&node.path);
-            if is_hidden || !self.is_recursive {
-                *next = Area::Nodes.subtree(&node.path).1;
-            }
-            if !is_hidden {
+            if !self.directory.hides(&node.path) {
                 nodes.push(node);
             }
         }
-        *is_complete = page.end.is_some();
-        match last {
-            // The page has ended in a directory of which nothing is listed.
-            Some(last) if last < *next => return Ok(nodes),
-            Some(last) => *next = [&last[..], b"\0"].concat().into(),
-            None => {}
+        if let Some(last) = page.kvs.last() {
+            let last = record_of(last)?.key;
+            *next =
+                if prunes(&last) { prefix_end(&last) } else { [&last[..], b"\0"].concat().into() };
         }
+        *is_complete = page.end.is_some();
         self.pages = Some(pages);
         Ok(nodes)
     }

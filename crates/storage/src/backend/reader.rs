@@ -244,25 +244,10 @@ impl Finder {
     pub fn get(&mut self, key: &[u8]) -> Result<Option<Bytes>, Fault> {
         let Self { cursor, table, view } = self;
         view.with(|view| {
-            let value = Self::find(cursor, view, *table, key)?;
-            value.map(|value| view.original(*table, key, value)).transpose()
+            let stored = cursor.find(view.pages(), key).map_err(|error| view.fault(error))?;
+            let original = |stored| view.original(*table, key, view.check(*table, key, stored)?);
+            stored.map(original).transpose()
         })
-    }
-
-    /// Returns the length of the value of `key`, without decompressing the value.
-    pub fn len_of(&mut self, key: &[u8]) -> Result<Option<usize>, Fault> {
-        let Self { cursor, table, view } = self;
-        view.with(|view| Ok(Self::find(cursor, view, *table, key)?.map(|value| value.len())))
-    }
-
-    fn find<'a>(
-        cursor: &'a mut Cursor,
-        view: &View,
-        table: TableId,
-        key: &[u8],
-    ) -> Result<Option<Value<'a>>, Fault> {
-        let stored = cursor.find(view.pages(), key).map_err(|error| view.fault(error))?;
-        stored.map(|stored| view.check(table, key, stored)).transpose()
     }
 }
 

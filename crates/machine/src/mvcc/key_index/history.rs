@@ -17,6 +17,8 @@
 //!
 //! A token is a flagged varint (main difference; bit 0 tombstone, bit 1 more follows) and, if so flagged, a varint
 //! (sub × 2, and 1 if the record has a lease). The lease follows in 8 bytes, little-endian.
+//! A put ends with the length of its record, as a varint of the difference from the change before
+//! (bit 0: it is negative). That is one byte for most updates.
 
 use std::ops::ControlFlow;
 
@@ -33,7 +35,7 @@ pub(super) const CARRIED: u8 = 2;
 /// The last change is a put.
 pub(super) const ALIVE: u8 = 4;
 
-/// Longest history in a leaf, about 15 changes. Beyond that, each update of a key would move too
+/// Longest history in a leaf, about 12 changes. Beyond that, each update of a key would move too
 /// many bytes.
 const INLINE_BYTES_MAX: usize = 64;
 /// A spilled history returns to the leaf when it has this few bytes. Less than the maximum, so that
@@ -59,7 +61,7 @@ pub(super) struct Change {
 /// The effect of a change on its key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Kind {
-    Put { lease: i64 },
+    Put { lease: i64, len: usize },
     Tombstone,
 }
 
@@ -87,14 +89,26 @@ impl Change {
         self.found().map_or(0, |found| found.lease)
     }
 
+    /// Returns what the token of the next change is relative to.
+    fn base(&self) -> Base {
+        Base { main: self.revision.main, len: self.found().map_or(0, |found| found.len) }
+    }
+
     /// What a reader sees if this is the last change visible to it.
     pub(super) fn found(&self) -> Option<Found> {
         let Self { revision: modified, created, version, kind } = *self;
         match kind {
-            Kind::Put { lease } => Some(Found { modified, created, version, lease }),
+            Kind::Put { lease, len } => Some(Found { modified, created, version, lease, len }),
             Kind::Tombstone => None,
         }
     }
+}
+
+/// The numbers from which a token counts.
+#[derive(Debug, Default, Clone, Copy)]
+struct Base {
+    main: i64,
+    len: usize,
 }
 
 /// A history in the form in which a leaf stores it.
@@ -248,7 +262,7 @@ impl Histories {
             self.spilled[number(stored)].push(*next);
             return;
         }
-        write_token(&mut out.bytes, last.revision.main, next);
+        write_token(&mut out.bytes, last.base(), next);
         if out.bytes.len() > INLINE_BYTES_MAX {
             let mut spilled = Spilled::copy_of(Walk::inline(stored));
             spilled.push(*next);
@@ -416,7 +430,7 @@ impl Spilled {
     }
 
     fn push(&mut self, next: Change) {
-        write_token(&mut self.tokens, self.last.revision.main, &next);
+        write_token(&mut self.tokens, self.last.base(), &next);
         self.last = next;
         self.unmarked += 1;
         if self.unmarked == MARK_EVERY {
@@ -469,7 +483,7 @@ impl<'a> Walk<'a> {
             let created = varint::read(bytes, &mut next).cast_signed();
             (created, varint::read(bytes, &mut next).cast_signed())
         });
-        let base = carried.map_or(0, |(created, _)| created);
+        let base = Base { main: carried.map_or(0, |(created, _)| created), len: 0 };
         let (revision, kind) = read_token(bytes, &mut next, base);
         let (created, version) = carried.unwrap_or((revision.main, 1));
         Self { change: Change { revision, created, version, kind }, bytes, next }
@@ -485,7 +499,7 @@ impl<'a> Walk<'a> {
         if self.next == self.bytes.len() {
             return false;
         }
-        let (revision, kind) = read_token(self.bytes, &mut self.next, self.change.revision.main);
+        let (revision, kind) = read_token(self.bytes, &mut self.next, self.change.base());
         self.change = self.change.then(revision, kind);
         true
     }
@@ -504,44 +518,50 @@ fn alive(change: &Change) -> u8 {
 fn write_first(out: &mut Vec<u8>, first: &Change) -> u8 {
     let is_fresh = first.created == first.revision.main && first.version == 1;
     if is_fresh || first.is_tombstone() {
-        write_token(out, 0, first);
+        write_token(out, Base::default(), first);
         return alive(first);
     }
     varint::write(out, first.created.cast_unsigned());
     varint::write(out, first.version.cast_unsigned());
-    write_token(out, first.created, first);
+    write_token(out, Base { main: first.created, len: 0 }, first);
     CARRIED | ALIVE
 }
 
-fn write_token(out: &mut Vec<u8>, base: i64, change: &Change) {
+fn write_token(out: &mut Vec<u8>, base: Base, change: &Change) {
     let Revision { main, sub } = change.revision;
     let (tombstone, lease) = match change.kind {
-        Kind::Put { lease } => (0, lease),
+        Kind::Put { lease, .. } => (0, lease),
         Kind::Tombstone => (TOMBSTONE, 0),
     };
     // A sub revision is never negative, also not one from the disk: see `KeyIndex::restore`.
     let more = sub.cast_unsigned() << 1 | u64::from(lease != 0);
     let flags = tombstone | if more == 0 { 0 } else { HAS_MORE };
     // Wraps because the create revision comes unchecked from the disk.
-    varint::write_flagged(out, flags, main.wrapping_sub(base).cast_unsigned());
+    varint::write_flagged(out, flags, main.wrapping_sub(base.main).cast_unsigned());
     if more != 0 {
         varint::write(out, more);
     }
     if lease != 0 {
         out.extend(lease.to_le_bytes());
     }
+    if let Kind::Put { len, .. } = change.kind {
+        varint::write_difference(out, base.len, len);
+    }
 }
 
 #[inline]
-fn read_token(bytes: &[u8], at: &mut usize, base: i64) -> (Revision, Kind) {
+fn read_token(bytes: &[u8], at: &mut usize, base: Base) -> (Revision, Kind) {
     let (flags, main) = varint::read_flagged(bytes, at);
     let more = if flags & HAS_MORE == 0 { 0 } else { varint::read(bytes, at) };
-    let revision = Revision::new(base.wrapping_add(main.cast_signed()), (more >> 1).cast_signed());
+    let revision =
+        Revision::new(base.main.wrapping_add(main.cast_signed()), (more >> 1).cast_signed());
     let mut lease = 0;
     if more & 1 != 0 {
         lease = (&bytes[*at..]).get_i64_le();
         *at += size_of::<i64>();
     }
-    let is_put = flags & TOMBSTONE == 0;
-    (revision, if is_put { Kind::Put { lease } } else { Kind::Tombstone })
+    if flags & TOMBSTONE != 0 {
+        return (revision, Kind::Tombstone);
+    }
+    (revision, Kind::Put { lease, len: varint::read_difference(bytes, at, base.len) })
 }

@@ -22,6 +22,7 @@ use super::history::{ALIVE, Change, Histories, Kind, Packed, Rest, SPILLED, Stor
 use super::sweep::Sweep;
 use super::varint;
 use super::{ChangeVisitor, Count, Found, LeasedKeys, Visit};
+use crate::mvcc::record::KeyValue;
 use crate::revision::Revision;
 
 /// Maximum size of a leaf, without its first key (which may be long, and is then the prefix of the
@@ -82,11 +83,31 @@ struct Gap {
 
 /// A change to make to a key.
 #[derive(Debug, Clone, Copy)]
-pub(super) enum Write {
-    /// A put or tombstone of the store. A tombstone must be for an existing key.
-    Live(Kind),
+pub(super) enum Write<'a> {
+    /// A put of the store. The index knows the create revision and the version of the record.
+    Put(&'a KeyValue<'a>),
+    /// A tombstone of the store, which is written only for an existing key.
+    Tombstone,
     /// A change read back from the backend: the first one of a key may be anything.
     Restored { first: Change },
+}
+
+impl Write<'_> {
+    /// Returns the change at `revision` that follows `last`.
+    fn after(self, last: Option<&Change>, revision: Revision) -> Change {
+        let next =
+            |kind| last.map_or_else(|| Change::first(revision, kind), |it| it.then(revision, kind));
+        match self {
+            Self::Put(record) => {
+                let (numbered, lease) = (next(Kind::Tombstone), record.lease);
+                let Change { created: create_revision, version, .. } = numbered;
+                let len = KeyValue { create_revision, version, ..*record }.encoded_len();
+                Change { kind: Kind::Put { lease, len }, ..numbered }
+            }
+            Self::Tombstone => next(Kind::Tombstone),
+            Self::Restored { first } => last.map_or(first, |last| last.then(revision, first.kind)),
+        }
+    }
 }
 
 /// The result of a write.
@@ -130,7 +151,7 @@ impl Leaf {
         &mut self,
         key: &[u8],
         revision: Revision,
-        write: Write,
+        write: Write<'_>,
         histories: &mut Histories,
     ) -> Written {
         let mut packed = Packed::with_room();
@@ -138,14 +159,10 @@ impl Leaf {
             Slot::Present(entry) => {
                 let stored = self.stored(&entry);
                 let last = histories.last(stored);
-                let kind = match write {
-                    Write::Live(kind) => kind,
-                    Write::Restored { first } => first.kind,
-                };
+                let next = write.after(Some(&last), revision);
                 let mut written = Written { before: Some(last), after: Some(last), inserted: None };
                 let is_known = revision <= last.revision;
-                if !(is_known || kind == Kind::Tombstone && last.is_tombstone()) {
-                    let next = last.then(revision, kind);
+                if !(is_known || next.is_tombstone() && last.is_tombstone()) {
                     histories.append(stored, &last, &next, &mut packed);
                     self.set_history(&entry, &packed);
                     written.after = Some(next);
@@ -153,13 +170,10 @@ impl Leaf {
                 written
             }
             Slot::Absent(gap) => {
-                let first = match write {
-                    Write::Live(Kind::Tombstone) => {
-                        return Written { before: None, after: None, inserted: None };
-                    }
-                    Write::Live(kind) => Change::first(revision, kind),
-                    Write::Restored { first } => first,
-                };
+                if matches!(write, Write::Tombstone) {
+                    return Written { before: None, after: None, inserted: None };
+                }
+                let first = write.after(None, revision);
                 packed.start(&first);
                 let place = self.insert(key, gap, &packed);
                 Written { before: None, after: Some(first), inserted: Some(place) }

@@ -3,7 +3,7 @@
 //! An ordered map from keys to histories, optimized for memory: keys are prefix-compressed in
 //! blocks of bytes with their histories (`leaf.rs`, `history.rs`), below a counting B+tree
 //! (`tree.rs`). A key that was written once takes its own bytes, without the prefix shared with the
-//! key before, and about eight more.
+//! key before, and about ten more.
 //!
 //! Guarantees: the semantics of etcd's index, compaction included (see [`Sweep`]); `put`,
 //! `tombstone`, `get` and counting a range at the current revision take O(log n), whatever the
@@ -31,6 +31,7 @@ pub(crate) use revisions::{RevisionCursor, RevisionSet};
 pub(crate) use saved::{LeasedKeys, Loader};
 pub(crate) use sweep::Sweep;
 
+use super::record::KeyValue;
 use crate::revision::Revision;
 use history::{Change, Histories, Kind};
 use leaf::{Write, Written};
@@ -58,6 +59,8 @@ pub(crate) struct Found {
     pub(crate) version: i64,
     /// The lease that the last put attached the key to, or 0.
     pub(crate) lease: i64,
+    /// The length of that put's record. So a list is measured without reading it.
+    pub(crate) len: usize,
 }
 
 /// The result of a put.
@@ -95,6 +98,8 @@ pub(crate) struct Restored<'a> {
     pub(crate) tombstone: bool,
     /// The record's lease, or 0; ignored for a tombstone.
     pub(crate) lease: i64,
+    /// The record's length; ignored for a tombstone.
+    pub(crate) len: usize,
 }
 
 /// Records were not read in ascending order of revision, or one is negative: the backend is
@@ -160,15 +165,14 @@ struct Count<'a> {
 }
 
 impl KeyIndex {
-    /// Writes a put whose record has `lease`, or 0. `revision` must be above
-    /// all earlier ones.
-    pub(crate) fn put(&mut self, key: &[u8], revision: Revision, lease: i64) -> Put {
+    /// Writes the put of a record that still lacks its create revision and its version. `revision`
+    /// must be above all earlier ones.
+    pub(crate) fn put(&mut self, record: &KeyValue<'_>, revision: Revision) -> Put {
         self.check(revision);
         self.newest = revision;
-        let kind = Kind::Put { lease };
-        let written = self.write(key, revision, Write::Live(kind));
+        let written = self.write(record.key, revision, Write::Put(record));
         let before = written.before.and_then(|change| change.found());
-        let after = written.after.unwrap_or_else(|| Change::first(revision, kind));
+        let after = written.after.expect("a put is always written");
         Put {
             created: after.created,
             version: after.version,
@@ -180,7 +184,7 @@ impl KeyIndex {
     /// does not exist. `revision` must be above all earlier ones.
     pub(crate) fn tombstone(&mut self, key: &[u8], revision: Revision) -> Option<Revision> {
         self.check(revision);
-        let written = self.write(key, revision, Write::Live(Kind::Tombstone));
+        let written = self.write(key, revision, Write::Tombstone);
         let before = written.before?.found()?;
         self.newest = revision;
         Some(before.modified)
@@ -190,7 +194,7 @@ impl KeyIndex {
     /// and version, because earlier ones may have been compacted. A tombstone of a deleted key is
     /// ignored, and so are changes that the history already has.
     pub(crate) fn restore(&mut self, record: Restored<'_>) -> Result<(), OutOfOrder> {
-        let Restored { key, revision, created, version, tombstone, lease } = record;
+        let Restored { key, revision, created, version, tombstone, lease, len } = record;
         if revision <= self.newest && self.newest != Revision::default()
             || revision.main < 0
             || revision.sub < 0
@@ -198,7 +202,7 @@ impl KeyIndex {
             return Err(OutOfOrder { revision, newest: self.newest });
         }
         self.newest = revision;
-        let kind = if tombstone { Kind::Tombstone } else { Kind::Put { lease } };
+        let kind = if tombstone { Kind::Tombstone } else { Kind::Put { lease, len } };
         let first = Change { revision, created, version, kind };
         self.write(key, revision, Write::Restored { first });
         Ok(())
@@ -328,7 +332,7 @@ impl KeyIndex {
         assert!(revision > self.newest, "the store's clock gives ascending revisions");
     }
 
-    fn write(&mut self, key: &[u8], revision: Revision, write: Write) -> Written {
+    fn write(&mut self, key: &[u8], revision: Revision, write: Write<'_>) -> Written {
         let (written, split) = self.root.write(key, revision, write, &mut self.histories);
         self.keys += usize::from(written.inserted.is_some());
         if let Some(sibling) = split {

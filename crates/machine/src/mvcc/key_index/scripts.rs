@@ -8,6 +8,7 @@ use std::path::Path;
 use goldenscript::{ArgumentConsumer, Command, Context, Runner};
 
 use super::revisions::RevisionSet;
+use super::tests::put;
 use super::*;
 
 #[derive(Debug, Default)]
@@ -39,7 +40,7 @@ impl Script {
     /// `put <key> <revision>`
     fn put(&mut self, args: &mut ArgumentConsumer<'_>) -> Result<String, Box<dyn Error>> {
         let (key, revision) = (position(args)?, revision(position(args)?)?);
-        let Put { created, version, previous } = self.index.put(key.as_bytes(), revision, 0);
+        let Put { created, version, previous } = put(&mut self.index, key.as_bytes(), revision, 0);
         let previous = previous.map_or_else(|| "none".into(), text);
         Ok(format!("created {created}, version {version}, previous {previous}\n"))
     }
@@ -57,8 +58,8 @@ impl Script {
         let created: Option<i64> = args.take_key("created").map(str::parse).transpose()?;
         let version = args.take_key("version").map(str::parse).transpose()?.unwrap_or_default();
         let (tombstone, created) = (created.is_none(), created.unwrap_or_default());
-        let lease = 0;
-        let record = Restored { key, revision, created, version, tombstone, lease };
+        let (lease, len) = (0, 0);
+        let record = Restored { key, revision, created, version, tombstone, lease, len };
         Ok(match self.index.restore(record) {
             Ok(()) => String::new(),
             Err(refusal) => format!("refused: {refusal}\n"),

@@ -62,12 +62,11 @@ impl Model {
             return None;
         }
         let modified = generation.revisions[seen - 1];
-        Some(Found {
-            modified,
-            created: generation.created,
-            version: generation.first_version + i64::try_from(seen).unwrap() - 1,
-            lease: lease(modified),
-        })
+        let version = generation.first_version + i64::try_from(seen).unwrap() - 1;
+        let (created, lease) = (generation.created, lease(modified));
+        let given = record(key, modified, lease);
+        let len = KeyValue { create_revision: created, version, ..given }.encoded_len();
+        Some(Found { modified, created, version, lease, len })
     }
 
     fn range(&self, start: &[u8], end: End<'_>, at: Revision) -> Vec<(Vec<u8>, Found)> {
@@ -114,6 +113,18 @@ impl Model {
     }
 }
 
+/// Returns a record whose length grows and shrinks with the revision.
+fn record(key: &[u8], revision: Revision, lease: i64) -> KeyValue<'_> {
+    static ZEROS: [u8; 4000] = [0; 4000];
+    let len = (revision.main % 4000 * 37 + revision.sub % 4000) % 4000;
+    let value = &ZEROS[..usize::try_from(len).unwrap()];
+    KeyValue { key, mod_revision: revision.main, value, lease, ..KeyValue::default() }
+}
+
+pub(super) fn put(index: &mut KeyIndex, key: &[u8], revision: Revision, lease: i64) -> Put {
+    index.put(&record(key, revision, lease), revision)
+}
+
 /// The index and its model, written to and compared together.
 #[derive(Debug, Default)]
 struct Pair {
@@ -130,8 +141,8 @@ impl Pair {
     }
 
     fn put(&mut self, key: &[u8], revision: Revision) {
-        let put = self.index.put(key, revision, lease(revision));
-        assert_eq!(put, self.model.put(key, revision));
+        let done = put(&mut self.index, key, revision, lease(revision));
+        assert_eq!(done, self.model.put(key, revision));
     }
 
     fn tombstone(&mut self, key: &[u8], revision: Revision) -> bool {
@@ -396,7 +407,7 @@ fn deleting_everything_gives_the_memory_back() {
     for round in 0..40 {
         for key in keys.iter().skip(round % 2) {
             main += 1;
-            index.put(key, Revision::new(main, 0), 0);
+            put(&mut index, key, Revision::new(main, 0), 0);
         }
     }
     assert!(index.memory_bytes() > 20_000 * 40, "histories have been spilled");
@@ -423,11 +434,11 @@ fn a_key_written_once_costs_little_more_than_what_it_does_not_share() {
     };
     let scattered: Vec<Vec<u8>> = (0..KEYS).map(&mut random_key).collect();
     let counted = (0..KEYS).map(|n| format!("/registry/pods/default/pod-name-{n:09}").into_bytes());
-    for (keys, bytes_max) in [(counted.collect(), 12), (scattered, 32)] {
+    for (keys, bytes_max) in [(counted.collect(), 14), (scattered, 34)] {
         let mut index = KeyIndex::default();
         for (key, main) in std::iter::zip(&keys, 2..) {
             assert_eq!(key.len(), 41);
-            index.put(key, Revision::new(main, 0), 0);
+            put(&mut index, key, Revision::new(main, 0), 0);
         }
         let bytes = index.memory_bytes() / KEYS;
         assert!(bytes <= bytes_max, "{bytes} bytes per key");
@@ -541,7 +552,12 @@ fn writes_between_the_chunks_of_a_pass_do_not_disturb_it() {
 fn a_reader_stops_and_goes_on_behind_the_last_key() {
     let mut index = KeyIndex::default();
     for main in 0..1_000_i64 {
-        index.put(format!("{:x}", main * 7_919 % 1_009).as_bytes(), Revision::new(main + 2, 0), 0);
+        put(
+            &mut index,
+            format!("{:x}", main * 7_919 % 1_009).as_bytes(),
+            Revision::new(main + 2, 0),
+            0,
+        );
     }
     let whole = range(&index, b"", End::Unbounded, CURRENT);
     let (mut pieces, mut start) = (Vec::new(), Vec::new());
@@ -570,7 +586,7 @@ fn reads_of_the_past_look_at_few_keys_at_once() {
     let mut index = KeyIndex::default();
     // All keys but one are younger than what is read: none of them is visited.
     for (number, main) in std::iter::zip(0..KEYS, 2..) {
-        index.put(format!("{number:06}").as_bytes(), Revision::new(main, 0), 0);
+        put(&mut index, format!("{number:06}").as_bytes(), Revision::new(main, 0), 0);
     }
     let mut pieces = 0;
     let mut seen = 0;
@@ -621,7 +637,10 @@ fn a_restored_index_answers_like_the_one_it_was_read_from() {
     for (&revision, (key, found)) in &records {
         let (created, version) = found.map_or((0, 0), |found| (found.created, found.version));
         let (tombstone, lease) = (found.is_none(), found.map_or(0, |found| found.lease));
-        restored.restore(Restored { key, revision, created, version, tombstone, lease }).unwrap();
+        let len = found.map_or(0, |found| found.len);
+        restored
+            .restore(Restored { key, revision, created, version, tombstone, lease, len })
+            .unwrap();
     }
     for at in (at..=pair.main).map(Revision::end_of) {
         let all = range(&restored, b"", End::Unbounded, at);
@@ -665,7 +684,8 @@ fn an_index_that_is_written_to_while_it_is_saved_comes_back_whole() {
         let (created, version) = found.map_or((0, 0), |found| (found.created, found.version));
         let (key, revision, tombstone) = (&key[..], *revision, found.is_none());
         let lease = if tombstone { 0 } else { lease(revision) };
-        let restored = Restored { key, revision, created, version, tombstone, lease };
+        let len = found.map_or(0, |found| found.len);
+        let restored = Restored { key, revision, created, version, tombstone, lease, len };
         index.restore(restored).expect("in order");
     }
     pair.index = index;
@@ -685,6 +705,7 @@ fn damaged_records_are_refused_or_held_as_they_are() {
         version,
         tombstone: false,
         lease: 0,
+        len: 0,
     };
     index.restore(record(5, 1, i64::MAX, i64::MAX)).unwrap();
     for refused in
@@ -708,7 +729,7 @@ fn a_cursor_finds_each_survivor_once_it_is_asked_for() {
     for main in 2..30_000_i64 {
         for sub in 0..i64::try_from(1 + random.below(3)).unwrap() {
             let revision = Revision::new(main * 1_000, sub);
-            index.put(format!("{}", random.below(1 << 30)).as_bytes(), revision, 0);
+            put(&mut index, format!("{}", random.below(1 << 30)).as_bytes(), revision, 0);
             kept.insert(revision);
         }
     }

@@ -81,7 +81,7 @@ impl Child {
         &mut self,
         key: &[u8],
         revision: Revision,
-        write: Write,
+        write: Write<'_>,
         histories: &mut Histories,
     ) -> (Written, Option<Self>) {
         let (written, split) = match &mut self.node {

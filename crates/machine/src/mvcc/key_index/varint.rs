@@ -26,6 +26,18 @@ pub(super) fn read_len(bytes: &[u8], at: &mut usize) -> usize {
     usize::try_from(read(bytes, at)).unwrap_or(usize::MAX)
 }
 
+/// Appends the difference of two lengths, with its sign in the lowest bit.
+pub(super) fn write_difference(out: &mut Vec<u8>, base: usize, len: usize) {
+    write_len(out, len.abs_diff(base) << 1 | usize::from(len < base));
+}
+
+/// Reads a length of [`write_difference`].
+#[inline]
+pub(super) fn read_difference(bytes: &[u8], at: &mut usize, base: usize) -> usize {
+    let difference = read_len(bytes, at);
+    if difference & 1 == 0 { base + (difference >> 1) } else { base - (difference >> 1) }
+}
+
 /// Appends `value` with `flags` (two bits) in the low bits of the first byte. Unlike a shifted
 /// plain number it can hold all 64 bits of `value`.
 pub(super) fn write_flagged(out: &mut Vec<u8>, flags: u8, value: u64) {
