@@ -8,11 +8,18 @@ use std::cell::RefCell;
 use std::fmt;
 use std::sync::OnceLock;
 
-use zstd::zstd_safe::{self, CCtx, CDict, DCtx, DDict};
+use zstd::zstd_safe::{self, CCtx, CParameter, DCtx, DDict};
 
 use crate::activity::computing;
 
-const LEVEL: i32 = 2;
+/// Settings for values that are read more often than written. Short matches and entropy-coded
+/// literals would save another fifth of a Kubernetes object, and nearly double the time to read it.
+const PARAMETERS: [CParameter; 3] = [
+    CParameter::CompressionLevel(1),
+    CParameter::MinMatch(7),
+    // At this level, any target length leaves the literals as they are. 1 changes nothing else.
+    CParameter::TargetLength(1),
+];
 /// A shorter value saves too little for the time that it takes.
 const VALUE_BYTES_MIN: usize = 256;
 /// Bounds the memory for a value whose length is wrong.
@@ -100,11 +107,11 @@ impl Dictionaries {
 
 /// Compresses with the newest dictionary, and collects samples for the next.
 pub(super) struct Compressor {
+    /// With the dictionary, if there is one.
     context: CCtx<'static>,
     /// That of the newest dictionary, also after it was dropped: readers may still have it.
     number: u8,
-    /// With its content.
-    dictionary: Option<(CDict<'static>, Vec<u8>)>,
+    dictionary: Option<Vec<u8>>,
     frame: Vec<u8>,
     samples: Vec<Box<[u8]>>,
     sampled_bytes: usize,
@@ -127,7 +134,7 @@ impl Compressor {
     /// Makes a compressor without a dictionary. See [`super::Options::training_bytes`].
     pub(super) fn new(training_bytes: usize) -> Self {
         Self {
-            context: CCtx::create(),
+            context: context_with(&[]).expect("the parameters are valid"),
             number: NO_DICTIONARY,
             dictionary: None,
             frame: Vec::new(),
@@ -142,14 +149,14 @@ impl Compressor {
 
     /// Uses a dictionary from now on; `None` if it is invalid.
     pub(super) fn use_dictionary(&mut self, number: u8, content: &[u8]) -> Option<()> {
-        self.dictionary = Some((CDict::try_create(content, LEVEL)?, content.to_vec()));
+        (self.context, self.dictionary) = (context_with(content)?, Some(content.to_vec()));
         self.number = number;
         Some(())
     }
 
     /// Returns the number and the content of the dictionary in use.
     pub(super) fn dictionary(&self) -> Option<(u8, &[u8])> {
-        self.dictionary.as_ref().map(|(_, content)| (self.number, &content[..]))
+        self.dictionary.as_ref().map(|content| (self.number, &content[..]))
     }
 
     /// Begins again without a dictionary, and without samples: they are of values that were deleted.
@@ -173,11 +180,10 @@ impl Compressor {
             self.sampled_bytes += sample.len();
             self.samples.push(sample.into());
         }
-        let dictionary = self.dictionary.as_ref().map(|(dictionary, _)| dictionary);
-        let len = compress(&mut self.context, dictionary, value, &mut self.frame);
+        let len = compress(&mut self.context, value, &mut self.frame);
         let is_worth_it = saves_enough(len, value.len());
         if is_worth_it {
-            out.push(if dictionary.is_some() { self.number } else { NO_DICTIONARY });
+            out.push(if self.dictionary.is_some() { self.number } else { NO_DICTIONARY });
             out.extend_from_slice(&self.frame);
         }
         is_worth_it
@@ -195,13 +201,11 @@ impl Compressor {
         self.spacing = (self.spacing * SPACING_FACTOR).min(SPACING_MAX);
         let tested: Vec<_> = samples.iter().step_by(TESTED_PART).collect();
         let tested_bytes: usize = tested.iter().map(|value| value.len()).sum();
-        let mut permille = |dictionary: Option<&CDict<'_>>| {
-            let lengths = tested
-                .iter()
-                .map(|value| compress(&mut self.context, dictionary, value, &mut self.frame));
+        let mut permille = |context: &mut CCtx<'_>| {
+            let lengths = tested.iter().map(|value| compress(context, value, &mut self.frame));
             lengths.sum::<usize>() * 1000 / tested_bytes
         };
-        let old = permille(self.dictionary.as_ref().map(|(dictionary, _)| dictionary));
+        let old = permille(&mut self.context);
         // A training takes as long as compressing 30 MB, and finds nothing new in the same kind of values.
         if !is_rare && self.trained_permille.is_some_and(|trained| !saves_enough(trained, old)) {
             return None;
@@ -209,27 +213,27 @@ impl Compressor {
         let trained: Vec<_> = samples.chunks(TESTED_PART).flat_map(|some| &some[1..]).collect();
         let bytes_max = bytes_max.min(DICTIONARY_BYTES_MAX);
         let content = computing(|| zstd::dict::from_samples(&trained, bytes_max)).ok()?;
-        let candidate = CDict::try_create(&content, LEVEL)?;
-        let new = permille(Some(&candidate));
+        let new = permille(&mut context_with(&content)?);
         self.trained_permille = Some(new.min(old));
         saves_enough(new, old).then_some((number, content))
     }
 }
 
+/// Makes a context with a dictionary, or with none if that is empty.
+fn context_with(dictionary: &[u8]) -> Option<CCtx<'static>> {
+    let mut context = CCtx::create();
+    for parameter in PARAMETERS {
+        context.set_parameter(parameter).ok()?;
+    }
+    context.load_dictionary(dictionary).ok()?;
+    Some(context)
+}
+
 /// Replaces `frame` by the compressed value and returns its length, or that of the value if the library fails.
-fn compress(
-    context: &mut CCtx<'_>,
-    dictionary: Option<&CDict<'_>>,
-    value: &[u8],
-    frame: &mut Vec<u8>,
-) -> usize {
+fn compress(context: &mut CCtx<'_>, value: &[u8], frame: &mut Vec<u8>) -> usize {
     frame.clear();
     frame.reserve(zstd_safe::compress_bound(value.len()));
-    let written = computing(|| match dictionary {
-        Some(dictionary) => context.compress_using_cdict(frame, value, dictionary),
-        None => context.compress(frame, value, LEVEL),
-    });
-    written.unwrap_or(value.len())
+    computing(|| context.compress2(frame, value)).unwrap_or(value.len())
 }
 
 fn saves_enough(new: usize, old: usize) -> bool {
