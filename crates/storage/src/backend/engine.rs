@@ -40,6 +40,9 @@ const FORMAT: u32 = 2;
 /// The table of dictionaries by number.
 pub(super) const DICTIONARIES: &str = "_dictionaries";
 
+/// A start rebuilds the map of free pages of a file up to this size, if it verifies that file anyway.
+const SMALL_FILE_BYTES: u64 = 64 << 20;
+
 /// Returns the engine's definition of a table.
 pub(super) fn definition(name: &str) -> TableDefinition<'_, Raw, Raw> {
     TableDefinition::new(name)
@@ -62,6 +65,8 @@ pub(super) struct Engine {
     stored_dictionaries: Mutex<BTreeSet<u8>>,
     /// The source of the checksums, until it may be written to.
     loaded_sums: Mutex<Option<SavedSums>>,
+    /// Commits to a longer file save its map of free pages.
+    small_bytes_max: u64,
 }
 
 /// A write transaction. Dropping it changes nothing.
@@ -165,6 +170,7 @@ impl Engine {
             compressor: Mutex::new(Compressor::new(home.options.training_bytes)),
             stored_dictionaries: Mutex::default(),
             loaded_sums: Mutex::default(),
+            small_bytes_max: home.options.verified_bytes_max.min(SMALL_FILE_BYTES),
         };
         engine.prepare(path)?;
         engine.load_dictionaries(path)?;
@@ -395,9 +401,13 @@ impl Write<'_> {
                 self.put(OWN_TABLE, &usage_key(name), &usage.encode())?;
             }
         }
-        // Costs two syncs instead of one, and writes the allocator's state, which grows with the
-        // file. In return, opening after a crash need not read the whole file to find the free pages.
-        self.transaction.set_quick_repair(self.engine.file().is_durable());
+        let file = self.engine.file();
+        // With one sync, a start would take a damaged commit for a torn one, and silently drop it.
+        self.transaction.set_two_phase_commit(file.is_durable());
+        // Writes the allocator's state, at least four pages. In return, opening after a crash need
+        // not read the whole file to find the free pages.
+        let is_large = file.len() > self.engine.small_bytes_max;
+        self.transaction.set_quick_repair(file.is_durable() && is_large);
         gofail::reach("beforeCommit");
         self.transaction.commit().map_err(fault("commit", self.path))?;
         gofail::reach("afterCommit");
