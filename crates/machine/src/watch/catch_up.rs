@@ -8,9 +8,12 @@
 //!
 //! A piece ends when a watcher has as many revisions as one answer may contain, before a revision
 //! that would exceed its bytes, or when enough history was read; always at the end of a revision.
+//! It also ends before the watchers that share a stream have filled the free half of its queue.
+//! Otherwise the first of them would, and the events of the others would be dropped and read again.
 //! A revision that exceeds the bytes by itself is read to its end, but only to find each watcher's
 //! first and last event ([`LongEvents`]).
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::answer::{Answer, Body, Delivered, Events};
@@ -26,6 +29,8 @@ use crate::{Fault, Pin, ReadError, Record, Refusal, Revision};
 const ANSWER_REVISIONS_MAX: i64 = 1000;
 /// One read of the store.
 const READ: HistoryBounds = HistoryBounds { events_max: 1000, bytes_max: 1 << 20 };
+/// The least that a read may have, however little the piece still takes: most may concern nobody.
+const READ_BYTES_MIN: usize = 128 << 10;
 /// The first read has one event for so many bytes of a piece, which makes 256 by default.
 const PROBE_BYTES_PER_EVENT: usize = 8 << 10;
 /// Maximum number of reads in one piece. Revisions that concern none of its watchers take up only
@@ -87,6 +92,7 @@ impl Oldest {
 struct Want {
     slot: u32,
     serial: u64,
+    stream: u32,
     span: Span,
     flags: Flags,
     /// The first revision needed; after reading, the first one not read.
@@ -143,7 +149,7 @@ impl Hub {
         let mut full = Vec::new();
         for (&ticket, &slot) in self.unsynced.iter().take(LOOKED_AT_MAX) {
             let watcher = &self.watchers[slot as usize];
-            if self.has_room(StreamId(watcher.stream)) {
+            if self.streams[watcher.stream as usize].is_low(&self.options) {
                 chosen.push((ticket, slot));
             } else {
                 full.push((ticket, slot));
@@ -203,6 +209,7 @@ impl Hub {
         Want {
             slot,
             serial: watcher.serial,
+            stream: watcher.stream,
             span: watcher.span.clone(),
             flags: watcher.flags,
             next: watcher.next,
@@ -278,7 +285,7 @@ impl CatchUp {
         let Self { mut wants, options } = self;
         let current = history.current();
         let oldest = Oldest::read(history);
-        let mut reading = Reading { options, ..Reading::default() };
+        let mut reading = Reading::new(options, &wants);
         let mut from = i64::MAX;
         for place in 0..wants.len() {
             let want = &mut wants[place];
@@ -330,8 +337,13 @@ struct Reading {
     reads: usize,
     /// The size of the events found, counted for each of their watchers.
     bytes: usize,
+    /// That size for each stream with several watchers, and the largest one.
+    stream_bytes: BTreeMap<u32, usize>,
+    stream_bytes_max: usize,
     is_full: bool,
     open: OpenRevision,
+    /// The number of events that were read.
+    seen: usize,
     /// The number of events that a watcher has taken.
     taken: usize,
     listed: Option<Listed>,
@@ -352,9 +364,28 @@ struct OpenRevision {
 }
 
 impl Reading {
+    fn new(options: Options, wants: &[Want]) -> Self {
+        let mut streams: Vec<u32> = wants.iter().map(|want| want.stream).collect();
+        streams.sort_unstable();
+        let shared = streams.chunk_by(u32::eq).filter(|same| same.len() > 1);
+        Self { options, stream_bytes: shared.map(|same| (same[0], 0)).collect(), ..Self::default() }
+    }
+
+    /// Returns the size of the events that the piece still takes.
+    fn room(&self) -> usize {
+        let room = self.options.catch_up_bytes_max.saturating_sub(self.bytes);
+        if self.stream_bytes.is_empty() {
+            return room;
+        }
+        // The last revision may exceed this.
+        room.min(
+            (self.options.queue_bytes_max * 3 / 8).max(1).saturating_sub(self.stream_bytes_max),
+        )
+    }
+
     /// Returns whether no further revision is begun.
     fn is_over(&self) -> bool {
-        self.is_full || self.reads >= READS_MAX || self.bytes >= self.options.catch_up_bytes_max
+        self.is_full || self.reads >= READS_MAX || self.room() == 0
     }
 
     /// Reads once, assigns the events to watchers, and returns the first change not processed.
@@ -367,18 +398,20 @@ impl Reading {
     ) -> Result<Revision, ReadError> {
         let probed =
             (self.options.catch_up_bytes_max / PROBE_BYTES_PER_EVENT).clamp(2, READ.events_max);
-        if self.reads == 1 && 2 * self.taken < probed {
+        if self.reads == 1 && 2 * self.taken < self.seen {
             let start = |want: &Want| from.max(Revision::new(want.next, 0));
             self.listed =
                 Listed::new(wants.iter().map(|want| (&want.span, start(want))), to, history);
         }
+        let bounds = HistoryBounds {
+            events_max: if self.reads == 0 { probed } else { READ.events_max },
+            bytes_max: self.room().clamp(READ_BYTES_MIN, READ.bytes_max),
+        };
         let piece = match &mut self.listed {
             Some(listed) => listed.read(to, history)?,
-            None if self.reads == 0 => {
-                history.read(from, to, HistoryBounds { events_max: probed, ..READ })?
-            }
-            None => history.read(from, to, READ)?,
+            None => history.read(from, to, bounds)?,
         };
+        self.seen += piece.events.len();
         for event in &piece.events {
             let main = event.revision.main;
             if main != self.open.main {
@@ -441,6 +474,10 @@ impl Reading {
                 let is_delete = event.kind == EventKind::Delete;
                 let delivered = Delivered { is_delete, record: event.record.clone(), previous };
                 self.bytes += delivered.bytes();
+                if let Some(bytes) = self.stream_bytes.get_mut(&want.stream) {
+                    *bytes += delivered.bytes();
+                    self.stream_bytes_max = self.stream_bytes_max.max(*bytes);
+                }
                 want.found = Some(Events::with(want.found.take(), delivered));
             }
         }

@@ -106,6 +106,14 @@ pub(super) struct Stream {
     progress_at: Option<i64>,
 }
 
+impl Stream {
+    /// Returns whether half of the queue is free.
+    pub(super) fn is_low(&self, options: &Options) -> bool {
+        self.queued_bytes <= options.queue_bytes_max / 2
+            && self.queue.len() <= options.queue_answers_max / 2
+    }
+}
+
 /// The history that the watchers of a hub still need.
 #[derive(Debug, Default)]
 pub(super) struct Pins {
@@ -376,8 +384,7 @@ impl Hub {
             // Most streams are idle most of the time, so they keep no memory.
             taking.queue = VecDeque::new();
         }
-        let is_low = taking.queued_bytes <= self.options.queue_bytes_max / 2
-            && taking.queue.len() <= self.options.queue_answers_max / 2;
+        let is_low = taking.is_low(&self.options);
         if is_low && !taking.stalled.is_empty() {
             for watcher in std::mem::take(&mut taking.stalled) {
                 self.queue_unsynced(watcher);
