@@ -3,7 +3,13 @@
 use prost::encoding::decode_varint;
 
 /// Takes a base-128 number off the front of `input`.
+#[inline]
 pub(crate) fn take_varint(input: &mut &[u8]) -> Option<u64> {
+    // Most are tags and short lengths, for which a call costs more than the work.
+    if let [byte @ ..0x80, rest @ ..] = *input {
+        *input = rest;
+        return Some(u64::from(*byte));
+    }
     decode_varint(input).ok()
 }
 

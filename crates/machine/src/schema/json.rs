@@ -87,6 +87,11 @@ struct DowngradeJson {
 pub fn go_json(value: &impl Serialize) -> String {
     // This cannot fail for maps with string keys, strings and numbers. Readers would refuse an empty text.
     let mut text = serde_json::to_string(value).unwrap_or_default();
+    // Without an early exit, this compiles to vector instructions. Both separators begin with 0xe2.
+    let is_special = |byte| matches!(byte, b'<' | b'>' | b'&' | 0xe2);
+    if !text.bytes().fold(false, |found, byte| found | is_special(byte)) {
+        return text;
+    }
     // A search for one character compares whole words. A search for any of several would decode each character.
     for special in ['<', '>', '&', '\u{2028}', '\u{2029}'] {
         if text.contains(special) {
