@@ -1,4 +1,4 @@
-//! The audit log: who has done what at this member (`docs/formats/audit.md`).
+//! The audit log: who has done what at this member (`docs/reference/audit.md`).
 //!
 //! Each call has a trail (`trail/mod.rs`), on which the services note its keys, its verified user and its log
 //! entry. The trail writes its line when the call ends or is dropped. Nothing here waits, and

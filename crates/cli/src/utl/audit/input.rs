@@ -17,7 +17,7 @@ const LINE_BYTES_MAX: usize = 4 << 20;
 /// A member cuts its name at 1,024 bytes.
 const NAMES_BYTES_MAX: usize = 2048;
 
-/// The fields of `docs/formats/audit.md` that are checked.
+/// The fields of `docs/reference/audit.md` that are checked.
 #[derive(Debug, Deserialize)]
 pub(super) struct Line {
     #[serde(deserialize_with = "time")]
