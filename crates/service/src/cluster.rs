@@ -1,4 +1,4 @@
-//! The Cluster service (`docs/etcd/grpc-api.md` §7): who belongs to the cluster, and changes of that.
+//! The Cluster service: who belongs to the cluster, and changes of that.
 //!
 //! A change is checked twice: here whether it would endanger the quorum, if `--strict-reconfig-check` is on, and when it is
 //! applied, equally on all members, against the membership as of its position in the log.

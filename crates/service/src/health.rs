@@ -1,4 +1,4 @@
-//! The standard gRPC health service (`docs/etcd/grpc-api.md` §11): the server as a whole is `""`.
+//! The standard gRPC health service: the server as a whole is `""`.
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;

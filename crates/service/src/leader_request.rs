@@ -1,4 +1,4 @@
-//! What only the leader can answer: members that do not lead ask it (`docs/etcd/peer-protocol.md` §9).
+//! What only the leader can answer: members that do not lead ask it (`peer/protocol.md` §9).
 
 use std::time::Duration;
 

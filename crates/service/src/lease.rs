@@ -1,4 +1,4 @@
-//! The Lease service (`docs/etcd/grpc-api.md` §6).
+//! The Lease service.
 
 use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
 

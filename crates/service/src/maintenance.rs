@@ -1,4 +1,4 @@
-//! The Maintenance service (`docs/etcd/grpc-api.md` §8), except for the snapshot stream.
+//! The Maintenance service, except for the snapshot stream.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};

@@ -1,4 +1,4 @@
-//! The snapshot stream: a bbolt image of everything at one moment, then its SHA-256 (`docs/etcd/disk-formats.md` §7).
+//! The snapshot stream: a bbolt image of everything at one moment, then its SHA-256 (`etcd-files.md` §7).
 
 use std::time::Duration;
 

@@ -20,7 +20,7 @@ pub(super) enum PeerVersions {
     Lowest(Version),
 }
 
-/// Returns the next cluster version after `current`, if it has to change (`docs/etcd/peer-protocol.md` §10).
+/// Returns the next cluster version after `current`, if it has to change (`peer/protocol.md` §10).
 pub(super) fn next(
     current: Option<Version>,
     peers: PeerVersions,

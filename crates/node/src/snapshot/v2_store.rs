@@ -13,7 +13,7 @@ const EVENT_SLOTS: usize = 1000;
 /// The nodes of a directory, by name.
 type Children = BTreeMap<String, Value>;
 
-/// Encodes the membership as etcd's v2 store (`docs/etcd/raft-log.md` §10.3).
+/// Encodes the membership as etcd's v2 store (`raft-log.md` §10.3).
 ///
 /// A follower that runs etcd 3.5 restores its membership from it. There must be no keys outside of `/0`.
 pub fn membership_document(membership: &Membership) -> Bytes {

@@ -1,4 +1,4 @@
-//! Checks of host names and origins (`docs/etcd/http-api.md` §1.3).
+//! Checks of host names and origins.
 
 use std::net::IpAddr;
 

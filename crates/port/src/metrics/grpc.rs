@@ -1,4 +1,4 @@
-//! The gRPC server metrics (`docs/etcd/metrics.md` §2).
+//! The gRPC server metrics.
 
 use std::sync::OnceLock;
 use std::time::{Duration, Instant};

@@ -1,4 +1,4 @@
-//! A request's sender: its connection, and what the metadata says (`docs/etcd/grpc-api.md` §3.2).
+//! A request's sender: its connection, and what the metadata says.
 
 use std::fmt;
 use std::net::{IpAddr, SocketAddr};

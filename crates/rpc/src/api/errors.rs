@@ -1,4 +1,4 @@
-//! etcd's error table: gRPC codes and texts (`docs/etcd/errors.md`).
+//! etcd's error table: gRPC codes and texts.
 
 use super::status::{Code, Status};
 

@@ -1,4 +1,4 @@
-//! gRPC status: a code and a text. Clients compare the text, so both are part of the interface (`docs/etcd/errors.md`).
+//! gRPC status: a code and a text. Clients compare the text, so both are part of the interface.
 
 use std::borrow::Cow;
 use std::fmt;

@@ -1,4 +1,4 @@
-//! The JSON gateway: the gRPC methods as `POST /v3/…` (`docs/etcd/http-api.md` §2). Messages are transcoded by
+//! The JSON gateway: the gRPC methods as `POST /v3/…`. Messages are transcoded by
 //! their descriptors and passed to the same services. As in etcd, the metrics of gRPC count them.
 
 use std::pin::Pin;

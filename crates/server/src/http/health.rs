@@ -1,4 +1,4 @@
-//! `/health`, `/livez` and `/readyz` (`docs/etcd/http-api.md` §3).
+//! `/health`, `/livez` and `/readyz`.
 
 use std::fmt::Write as _;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! Converts between messages and JSON by their descriptors (`docs/etcd/http-api.md` §2.1).
+//! Converts between messages and JSON by their descriptors.
 
 use std::sync::OnceLock;
 

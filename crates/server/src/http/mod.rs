@@ -1,4 +1,4 @@
-//! HTTP for clients: JSON gateway, health, version, metrics (`docs/etcd/http-api.md`).
+//! HTTP for clients: JSON gateway, health, version, metrics.
 
 use std::rc::Rc;
 

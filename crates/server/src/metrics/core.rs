@@ -1,5 +1,4 @@
-//! Metrics of the node and the machine under etcd's names. They are read when a scrape asks for them
-//! (`docs/etcd/metrics.md` §1, §3).
+//! Metrics of the node and the machine under etcd's names. They are read when a scrape asks for them.
 
 #![expect(
     clippy::cast_precision_loss,

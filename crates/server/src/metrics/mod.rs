@@ -1,4 +1,4 @@
-//! etcd's metrics (`docs/etcd/metrics.md`): counters of this crate, and values that are read from the node and the
+//! etcd's metrics: counters of this crate, and values that are read from the node and the
 //! machine.
 //!
 //! Counters on the path of a request are looked up once per method, so that counting is a single relaxed addition.

@@ -1,4 +1,4 @@
-//! The two stream encodings between members (`docs/etcd/peer-protocol.md` §3): frames of raft messages in an
+//! The two stream encodings between members (`peer/protocol.md` §3): frames of raft messages in an
 //! endless body.
 //!
 //! * `message`: a length and a message.
@@ -45,7 +45,7 @@ impl Kind {
     /// Both kinds.
     pub const ALL: [Self; 2] = [Self::MsgApp, Self::Message];
 
-    /// Returns the streams that can carry a message, the preferred one first (`docs/etcd/peer-protocol.md` §6.1).
+    /// Returns the streams that can carry a message, the preferred one first (`peer/protocol.md` §6.1).
     pub fn of(message: &raftpb::Message) -> &'static [Self] {
         if message.r#type() == MessageType::MsgApp { &Self::ALL } else { &[Self::Message] }
     }

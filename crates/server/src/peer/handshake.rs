@@ -1,4 +1,4 @@
-//! Checks of requests on the peer port, and the responses to refused ones (`docs/etcd/peer-protocol.md` §2).
+//! Checks of requests on the peer port, and the responses to refused ones (`peer/protocol.md` §2).
 //!
 //! Members of etcd act on status and text: 410, and 403 in response to a POST, stop them permanently. Both are sent
 //! only to ids that are known to be removed, which is final.

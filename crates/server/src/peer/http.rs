@@ -1,4 +1,4 @@
-//! The peer port (`docs/etcd/peer-protocol.md` §1): HTTP/1.1 with bounded bodies, and responses that are endless
+//! The peer port (`peer/protocol.md` §1): HTTP/1.1 with bounded bodies, and responses that are endless
 //! streams.
 
 use std::cell::Cell;

@@ -1,5 +1,5 @@
 //! Requests to other members on behalf of services, such as those that only the leader can answer
-//! (`docs/etcd/peer-protocol.md` §9).
+//! (`peer/protocol.md` §9).
 //!
 //! Belongs to one thread. Connections are reused, with one request at a time each. Their number is
 //! limited; further requests wait, so they cannot use up the file descriptors.

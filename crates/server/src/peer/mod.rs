@@ -1,4 +1,4 @@
-//! Communication with other members by etcd's peer protocol, "rafthttp" (`docs/etcd/peer-protocol.md`).
+//! Communication with other members by etcd's peer protocol, "rafthttp" (`peer/protocol.md`).
 //!
 //! One thread with its own runtime does all of it, so raft messages never wait for clients. The node puts messages into
 //! its outbox, which writes short ones directly to [`streams`]. The [`transport`] sends the others by a stream or a

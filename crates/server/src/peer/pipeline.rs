@@ -1,4 +1,4 @@
-//! Sends single messages by POST to members without a stream (`docs/etcd/peer-protocol.md` §4).
+//! Sends single messages by POST to members without a stream (`peer/protocol.md` §4).
 //!
 //! For each member at most `QUEUE_MAX` messages wait and `WORKERS_MAX` are being sent; further ones are lost. When a
 //! member is removed, its requests are aborted, since another member may get its address.

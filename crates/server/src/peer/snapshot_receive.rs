@@ -1,4 +1,4 @@
-//! Receives a snapshot from a leader (`docs/etcd/peer-protocol.md` §5): makes a new backend of it, and passes that
+//! Receives a snapshot from a leader (`peer/protocol.md` §5): makes a new backend of it, and passes that
 //! to the node, which installs it if raft accepts it.
 //!
 //! One snapshot is received at a time, with a few pieces of it in memory. It leaves the log enough free disk space. A

@@ -1,4 +1,4 @@
-//! Sends snapshots to followers that need entries which the log no longer has (`docs/etcd/peer-protocol.md` §5):
+//! Sends snapshots to followers that need entries which the log no longer has (`peer/protocol.md` §5):
 //! raft's message, followed by the whole store as an etcd database file, or as stored records if the receiver takes those.
 //!
 //! The file is produced from a view of the backend while it is sent. It is never

@@ -1,5 +1,5 @@
 //! The receiving end of a stream: this member requests it, and the peer sends its messages as an endless response
-//! (`docs/etcd/peer-protocol.md` §3, §6.5).
+//! (`peer/protocol.md` §3, §6.5).
 
 use std::collections::BTreeSet;
 use std::io;

@@ -1,4 +1,4 @@
-//! The sending end of a stream: the body of an endless response (`docs/etcd/peer-protocol.md` §3).
+//! The sending end of a stream: the body of an endless response (`peer/protocol.md` §3).
 //!
 //! Once the head of the response has been sent, the stream owns the socket, and any thread with a message encodes and
 //! writes it. What the socket does not accept immediately is written by the connection's task. When more than

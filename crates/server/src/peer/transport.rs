@@ -409,7 +409,7 @@ impl Peer {
         self.pipeline.wind_down();
     }
 
-    /// Sends a message on the best connection (`docs/etcd/peer-protocol.md` §6.1). Returns false if it is lost.
+    /// Sends a message on the best connection (`peer/protocol.md` §6.1). Returns false if it is lost.
     fn send(&self, message: raftpb::Message) -> bool {
         let streams = Kind::of(&message).iter().filter_map(|kind| self.streams.get(kind));
         match streams.map(stream_writer::StreamWriter::stream).find(|stream| stream.is_attached()) {

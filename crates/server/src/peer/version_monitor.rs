@@ -1,6 +1,6 @@
 //! Monitors the releases of the other members. The leader asks for them, so that the cluster version can rise to what
 //! all members support, and to end a downgrade when all of them run the target version
-//! (`docs/etcd/peer-protocol.md` §10).
+//! (`peer/protocol.md` §10).
 
 use std::collections::BTreeMap;
 use std::io;

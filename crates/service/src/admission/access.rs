@@ -1,4 +1,4 @@
-//! What a caller needs while authentication is enabled (`docs/etcd/auth.md`).
+//! What a caller needs while authentication is enabled (`etcd-api.md`).
 //!
 //! `Method::needs` says it for each method. Rights to keys are checked where the keys are known: before a read by [`ReadRight`], and
 //! while an entry is applied by the machine, which gets the request's author in the entry's header.

@@ -1,4 +1,4 @@
-//! Streams whose clients would rather have none than one to a member that knows no leader (`docs/etcd/grpc-api.md` §3.3).
+//! Streams whose clients would rather have none than one to a member that knows no leader.
 //!
 //! A new call of such a client waits for a leader before it is refused, and a stream is ended only after a while without one. etcd
 //! refuses a call at once, but its followers believe in a leader that is gone until their election timeout; ours elect another one

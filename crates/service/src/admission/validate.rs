@@ -1,4 +1,4 @@
-//! Checks of key-value requests before they are proposed or served (`docs/etcd/grpc-api.md` §4).
+//! Checks of key-value requests before they are proposed or served.
 
 use proto::etcdserverpb::{
     DeleteRangeRequest, PutRequest, RangeRequest, TxnRequest, range_request, request_op,

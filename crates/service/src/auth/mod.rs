@@ -1,4 +1,4 @@
-//! The Auth service (`docs/etcd/grpc-api.md` §9).
+//! The Auth service (`etcd-api.md`).
 //!
 //! Changes go through the log, and the machine checks while applying them that their author is an administrator. Reads are
 //! linearizable reads of the same state; etcd puts them into the log, too.

@@ -1,5 +1,5 @@
 //! Corruption checks: members that have applied the same entries have equal hashes, and those with other hashes are reported
-//! (`docs/etcd/raft-log.md` §8.5).
+//! (`raft-log.md` §8.5).
 //!
 //! `after_start` always runs. Three more checks are etcd's, and need its settings. [`check_at_start`] keeps a member with
 //! other data from serving. While a member leads, it compares its hash with those of all others from time to time

@@ -1,4 +1,4 @@
-//! The KV service (`docs/etcd/grpc-api.md` §4).
+//! The KV service (`etcd-api.md`).
 
 use std::borrow::Cow;
 use std::rc::Rc;

@@ -1,4 +1,4 @@
-//! `RangeStream`: a range in chunks at one revision (`docs/etcd/grpc-api.md` §4.2).
+//! `RangeStream`: a range in chunks at one revision.
 //!
 //! A chunk consists of the pages that `Range` sends, so its size is bounded in bytes. etcd chooses
 //! the number of keys by the chunk before, which fails where large values follow small ones.

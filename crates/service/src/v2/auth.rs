@@ -1,4 +1,4 @@
-//! What administrators of the v2 API manage: users and roles (`docs/etcd/v2-api.md` §8), and members.
+//! What administrators of the v2 API manage: users and roles, and members.
 
 use std::rc::Rc;
 

@@ -1,4 +1,4 @@
-//! The v2 API's key space (`docs/etcd/v2-api.md`), as ordinary keys of the store.
+//! The v2 API's key space (`etcd-api.md`), as ordinary keys of the store.
 //!
 //! Each file and each directory has a key under a reserved prefix; its revisions are the indexes of v2. A change is one
 //! transaction, so all that holds for transactions holds for it: it is replicated, durable, in snapshots and in `HashKV`, also in

@@ -1,4 +1,4 @@
-//! Users of the v2 API (`docs/etcd/v2-api.md` §8). They are independent of the users of v3, but
+//! Users of the v2 API. They are independent of the users of v3, but
 //! admission needs them for both APIs: a client of v3 must not get around them.
 
 pub(crate) mod accounts;

@@ -1,4 +1,4 @@
-//! The Watch service (`docs/etcd/grpc-api.md` §5) on the thread's watch hub.
+//! The Watch service (`etcd-api.md`) on the thread's watch hub.
 //!
 //! The hub is fed with the node's event batches ([`crate::Services::deliver`]) and wakes the streams that have something to send.
 //! History for watchers that lag behind is read on blocking threads, one piece at a time.

@@ -1,4 +1,4 @@
-//! The tree of etcd 2 according to `docs/etcd/v2-api.md`, independent of the real code: nested maps.
+//! The tree of etcd 2, independent of the real code: nested maps.
 //!
 //! It gets the changes in the order in which they took effect, and knows nothing of keys, transactions and leases.
 

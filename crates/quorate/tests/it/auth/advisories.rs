@@ -1,4 +1,4 @@
-//! etcd's advisories about permissions, each as a test (`docs/etcd/auth.md`).
+//! etcd's advisories about permissions, each as a test.
 
 use lab::testing::auth::{Place, Token, assert_refused, signed};
 use lab::testing::client::in_time;

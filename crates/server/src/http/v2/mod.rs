@@ -1,4 +1,4 @@
-//! The v2 API (`docs/etcd/v2-api.md`).
+//! The v2 API.
 
 mod auth;
 mod form;

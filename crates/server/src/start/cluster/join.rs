@@ -1,4 +1,4 @@
-//! Finds the cluster that a member joins (`docs/etcd/peer-protocol.md` §11): the existing members report the ids
+//! Finds the cluster that a member joins (`peer/protocol.md` §11): the existing members report the ids
 //! of the cluster and of the new member.
 
 use std::collections::BTreeMap;

@@ -1,8 +1,7 @@
 //! Finds the members of a new cluster by DNS SRV records (`--discovery-srv`) or through another cluster, where members
 //! register (`--discovery-endpoints`).
 //!
-//! The result is an `initial-cluster`, as if it had been configured. Not used by a member that has data: see
-//! `docs/etcd/config.md` §6.
+//! The result is an `initial-cluster`, as if it had been configured. Not used by a member that has data.
 
 use std::io;
 

@@ -1,4 +1,4 @@
-//! Members that find each other through the keys of another cluster (`docs/etcd/config.md`, v3 discovery). The
+//! Members that find each other through the keys of another cluster. The
 //! operator stores the size of the new cluster there. Each member registers itself and waits for the others; the first
 //! ones to register form the cluster.
 

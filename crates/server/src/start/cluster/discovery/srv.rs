@@ -1,4 +1,4 @@
-//! Finds members by DNS SRV records (`docs/etcd/config.md`, DNS SRV). Each record is a member with one URL. The
+//! Finds members by DNS SRV records. Each record is a member with one URL. The
 //! one with this member's address gets its name; the others are numbered until they publish their names.
 
 use std::collections::BTreeMap;
