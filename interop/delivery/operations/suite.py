@@ -187,13 +187,16 @@ def back_up_continuously(machines, keys):
     first.shell("rm backup.db")
     assert "wrote revision" in first.run("latest")
     assert "No file has expired" in first.run("prune")
-    everywhere(machines, Machine.lose)
+    # The block has to work on a new machine, and on one that still has its data.
+    everywhere(machines, lambda machine: machine.shell("systemctl stop quorate; rm -rf /var/lib/quorate.old-*"))
+    machines[2].lose()
     point = re.search("latest: (.*)", first.run("verify"))[1]
     # Some machines still name only the members of their first day.
     initial = re.search("ETCD_INITIAL_CLUSTER=.*", BLOCKS["cluster"])[0]
     everywhere(machines, lambda machine: machine.shell(f"echo {initial} >>/etc/default/quorate"))
     everywhere(machines, lambda machine: machine.run("restore-at-start", f"POINT={point} TOKEN=again"))
     assert "value" in first.shell("quorate ctl get /app/a")
+    first.shell("ls /var/lib/quorate.old-*/member/snap/db; grep 'restored the member from the backup' $MACHINE/run/quorate.log")
     keys.check()
 
 

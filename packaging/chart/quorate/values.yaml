@@ -19,7 +19,7 @@ autoRepair: full
 initialClusterState: new
 # The --initial-cluster-token. Empty: NAMESPACE-RELEASE. Pods with empty volumes refuse to start
 # beside a backup that was written with the same token. Set a new one at the installation to begin
-# an empty cluster there, or to restore the same point again (docs/helm/restore.md).
+# an empty cluster there, or to restore the same point again (docs/helm/backup.md).
 clusterToken: ""
 # The --max-learners of all members. It must exceed replica.count. Change it in an upgrade of its
 # own, and never lower it in a cluster that has run 0.9.0 (docs/helm/replicas.md).
@@ -180,7 +180,7 @@ backup:
   # at the URL's directory.
   claimName: ""
   # What pods with empty volumes restore: CHAIN@REVISION, or `latest` with one member. A change
-  # restarts no pod (docs/helm/restore.md).
+  # restarts no pod (docs/helm/backup.md).
   restore: ""
   # How long a member may take to start. It serves no probes while it restores.
   startupSeconds: 3600

@@ -483,10 +483,10 @@ const BACKUP: &[Flag] = flags! {
          outages without a gap. The default shrinks with less than 2 GiB of memory.";
     "backup-key-file": Text = "", Top,
         "File with keys of 32 bytes in base64, one per line. The first key encrypts the backup. \
-         See docs/guides/backup-storage.md.";
+         See docs/guides/backup.md.";
     "restore-from-backup": Text = "", Top,
         "What a member without data restores at its start: CHAIN@REVISION, or 'latest' in a \
-         cluster of one. See docs/guides/restore-at-start.md.";
+         cluster of one. See docs/runbooks/restore.md.";
     "restore-from-url": Text = "", Top,
         "The backup to restore, instead of --backup-url. It is only read.";
 };

@@ -48,7 +48,7 @@ Takes the chart's context as `root`, and the `checksum` of the voters' new pod t
   {{- $stored := lookup "v1" "ConfigMap" $root.Release.Namespace (print $root.Release.Name "-bootstrap") }}
   {{- range until (int $root.Values.replicas) }}
     {{- if and (ne $point (dig "data" "restoreFromBackup" "" $stored)) (include "quorate.hasClaim" (list $root .)) }}
-      {{- fail (printf "backup.restore would restore nothing, because the claim data-%s-%d exists. To keep its data, clear backup.restore; otherwise follow docs/helm/restore.md" $root.Release.Name .) }}
+      {{- fail (printf "backup.restore would restore nothing, because the claim data-%s-%d exists. To keep its data, clear backup.restore; otherwise follow docs/helm/backup.md" $root.Release.Name .) }}
     {{- end }}
   {{- end }}
 {{- end }}
