@@ -143,7 +143,7 @@ groups:
           description: >-
             The cluster lacks this member until its repair ends. `quorate ctl doctor` and the
             member's log say what it waits for.
-          runbook: docs/runbooks/stuck-repair.md
+          runbook: docs/runbooks/lost-disk.md
 
       - alert: QuorateFailedProposals
         expr: rate(etcd_server_proposals_failed_total[5m]) > 0.1

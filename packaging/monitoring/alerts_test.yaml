@@ -452,7 +452,7 @@ tests:
               description: >-
                 The cluster lacks this member until its repair ends. `quorate ctl doctor` and the
                 member's log say what it waits for.
-              runbook: docs/runbooks/stuck-repair.md
+              runbook: docs/runbooks/lost-disk.md
 
   - name: splits, beside an election, proxies and a member that knows only a part of its history
     interval: 1m

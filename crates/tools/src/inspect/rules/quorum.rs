@@ -35,10 +35,10 @@ pub(super) fn members_down(moment: Moment<'_>) -> impl Iterator<Item = Finding> 
         let why = &member.reading.as_ref().err()?.0;
         let (found, runbook) = if let Some((_, doing)) = why.split_once(errors::REPAIRING_PREFIX) {
             let text = format!("Repairs itself: {doing}");
-            (warning("repairing", text, REPAIRING_REMEDY), Runbook::STUCK_REPAIR)
+            (warning("repairing", text, REPAIRING_REMEDY), Runbook::LOST_DISK)
         } else if why.contains(&*errors::CATCHING_UP.message) {
             let text = "Runs, and waits for the leader's data";
-            (warning("repairing", text, CATCHING_UP_REMEDY), Runbook::STUCK_REPAIR)
+            (warning("repairing", text, CATCHING_UP_REMEDY), Runbook::LOST_DISK)
         } else if member.is_leaderless() && moment.now.has_leader() {
             (warning("cut-off", CUT_OFF, CUT_OFF_REMEDY), Runbook::NO_LEADER)
         } else if member.is_leaderless() {

@@ -27,7 +27,6 @@ impl Runbook {
     pub(super) const OVERLOAD: Self = Self("docs/runbooks/overload.md");
     pub(super) const SLOW_DISK: Self = Self("docs/runbooks/slow-disk.md");
     pub(super) const SPLIT_BRAIN: Self = Self("docs/runbooks/split-brain.md");
-    pub(super) const STUCK_REPAIR: Self = Self("docs/runbooks/stuck-repair.md");
 }
 
 impl fmt::Display for Runbook {
