@@ -112,6 +112,8 @@ def troubleshoot(machines, keys):
         first.run(block)
         keys.check()
     assert "compacted revision" in first.run("compact")
+    first.shell("quorate ctl lease grant 3600; quorate ctl lease grant 3600; sleep 3")
+    assert re.search("would revoke 2 leases.*revoked 2 leases", first.run("prune-leases", "IDLE=1s"), re.DOTALL)
     for machine in machines:
         machine.run("quota")
         status = json.loads(machine.shell("quorate ctl endpoint status -w json"))[0]["Status"]
