@@ -407,7 +407,7 @@ const MEMORY: &[Flag] = flags! {
         "Memory to stay within, at least 64 MiB; 0 for that of the container or machine. Set it if \
          the member shares a machine and has no cgroup limit. Below 2 GiB, the defaults of caches \
          and buffers shrink in proportion; a value that you set does not. See \
-         docs/guides/containers.md.";
+         docs/start/sizing.md.";
     "value-cache-bytes": Size = "25165824", Top,
         "Cache of values that were read or just written. Other values come from the page cache or \
          the disk. Raise it if clients often list more than fits. The default shrinks with less \
