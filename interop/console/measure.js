@@ -1,4 +1,4 @@
-// The figures of inspection in docs/internals/measurements.md. Run it on an idle machine.
+// Measures the console's tree, and `du`. Run it on an idle machine.
 
 import { Cluster, OURS, base64, start } from "./lab.js";
 

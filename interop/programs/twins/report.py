@@ -56,7 +56,7 @@ def path_of(program: str) -> str:
 
 
 def tables(cells: list[Cell]) -> str:
-    """Returns the results as docs/internals/twin-runs.md has them."""
+    """Returns the tables that docs/internals/twin-runs.md explains."""
     sections = []
     if direct := [cell for cell in cells if cell.setup != "paths"]:
         sections.append(f"### By program\n\n{table(direct, family)}")
