@@ -22,7 +22,7 @@ initialClusterState: new
 # an empty cluster there, or to restore the same point again (docs/helm/backup.md).
 clusterToken: ""
 # The --max-learners of all members. It must exceed replica.count. Change it in an upgrade of its
-# own, and never lower it in a cluster that has run 0.9.0 (docs/helm/replicas.md).
+# own (docs/helm/replicas.md).
 maxLearners: 1
 
 # The pod that continues alone after the loss of a majority, such as kv-2. Set it only by the steps
