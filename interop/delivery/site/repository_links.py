@@ -1,4 +1,4 @@
-"""A preprocessor of mdBook. The site has only docs/, so a link to another file of the repository becomes its text and its path."""
+"""A preprocessor of mdBook. The site has only the pages of docs/SUMMARY.md, so a link to another file of the repository becomes its text and its path."""
 
 import json
 import pathlib
@@ -9,6 +9,10 @@ from typing import Any
 LINK = re.compile(r"\[(?P<text>[^\[\]]+)\]\((?P<path>[^():#\s]+)(?:#[^)]*)?\)")
 
 
+def is_for_maintainers(page: pathlib.Path, root: pathlib.Path) -> bool:
+    return any(page.is_relative_to(root / "docs" / folder) for folder in ("internals", "decisions", "formats"))
+
+
 def rewrite(items: list[dict[str, Any]], root: pathlib.Path) -> None:
     for chapter in (item["Chapter"] for item in items if "Chapter" in item):
         folder = (root / "docs" / (chapter["path"] or "")).parent
@@ -17,7 +21,7 @@ def rewrite(items: list[dict[str, Any]], root: pathlib.Path) -> None:
             target = (folder / link["path"]).resolve()
             is_in_site = target.is_file() and target.is_relative_to(root / "docs") and target.name != "SUMMARY.md"
             # A dead link stays, so that the suite finds it.
-            if is_in_site or not target.exists():
+            if (is_in_site and not is_for_maintainers(target, root)) or not target.exists():
                 return link[0]
             path = target.relative_to(root)
             return f"`{path}`" if link["text"].strip("`/") in str(path) else f"{link['text']} (`{path}` in the repository)"
@@ -27,7 +31,7 @@ def rewrite(items: list[dict[str, Any]], root: pathlib.Path) -> None:
 
 
 # mdBook first asks with arguments whether its output format is supported.
-if len(sys.argv) == 1:
+if __name__ == "__main__" and len(sys.argv) == 1:
     context, book = json.load(sys.stdin)
     rewrite(book["items"], pathlib.Path(context["root"]).resolve())
     json.dump(book, sys.stdout)

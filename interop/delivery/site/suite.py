@@ -1,5 +1,8 @@
 #!/usr/bin/env python3
-"""Builds the manual's site with the mdBook in $1, in $WORK. Every page is in it, and every link leads to a file and an anchor."""
+"""Builds the manual's site with the mdBook in $1, in $WORK. Every link leads to a file and an anchor.
+
+Every page for users is in the site. The maintainers' pages are not, and their own index lists each.
+"""
 
 import html
 import os
@@ -9,6 +12,8 @@ import subprocess
 import sys
 import urllib.parse
 
+from repository_links import LINK, is_for_maintainers
+
 ROOT = pathlib.Path(__file__).resolve().parents[3]
 DOCS, SITE = ROOT / "docs", pathlib.Path(os.environ["WORK"]).resolve() / "site"
 
@@ -17,9 +22,17 @@ assert built.returncode == 0, built.stderr
 # Such as a <placeholder> that a browser would take for a tag, and hide.
 findings = [line for line in built.stderr.splitlines() if "WARN" in line or "ERROR" in line]
 
+INDEX = DOCS / "internals/README.md"
+indexed = {INDEX, *((INDEX.parent / link["path"]).resolve() for link in LINK.finditer(INDEX.read_text()))}
 for source in sorted(DOCS.rglob("*.md")):
     name = source.relative_to(DOCS)
-    if name.name != "SUMMARY.md" and not (SITE / name).with_suffix(".html").exists():
+    is_in_site = (SITE / name).with_suffix(".html").exists()
+    if is_for_maintainers(source, ROOT):
+        if is_in_site:
+            findings.append(f"docs/SUMMARY.md lists {name}, which is for maintainers")
+        if source not in indexed:
+            findings.append(f"{INDEX.relative_to(ROOT)} lacks {name}")
+    elif name.name != "SUMMARY.md" and not is_in_site:
         findings.append(f"docs/SUMMARY.md lacks {name}")
 
 pages = {page: page.read_text() for page in sorted(SITE.rglob("*.html")) if page.name != "404.html"}
