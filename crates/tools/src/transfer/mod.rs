@@ -1,4 +1,5 @@
-//! Keys below a prefix as a file or a folder (`docs/reference/export.md`). It needs only etcd's API.
+//! Keys below a prefix as a file or a folder (`docs/reference/export.md`).
+//! It needs only etcd's API.
 
 pub mod apply;
 mod assignments;
