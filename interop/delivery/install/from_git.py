@@ -10,8 +10,8 @@ from clusters import WORK, Cluster, run
 
 ROOT = pathlib.Path(__file__).absolute().parents[3]
 
-(line,) = re.findall(r"^cargo install .*? quorate", (ROOT / "README.md").read_text(), re.MULTILINE)
-command = [ROOT.as_uri() if word == "URL" else word for word in line.split()]
+(line,) = re.findall(r"^\w+=\w+ cargo install .*? quorate", (ROOT / "README.md").read_text(), re.MULTILINE)
+command = ["env", *(ROOT.as_uri() if word == "URL" else word for word in line.split())]
 # Only the toolchain is that of the checkout, since the machine's default may be older.
 toolchain = re.findall(r'channel = "(.*)"', (ROOT / "rust-toolchain.toml").read_text())[0]
 variables = {name: value for name, value in os.environ.items() if not name.startswith(("CARGO_PROFILE", "CARGO_TARGET"))}

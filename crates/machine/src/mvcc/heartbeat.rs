@@ -1,6 +1,6 @@
 //! Recognizes the heartbeats of Kubernetes, whose commit may wait.
 //!
-//! A commit writes about twenty pages, however little has changed. An idle Kubernetes cluster
+//! A commit writes a dozen pages, however little has changed. An idle Kubernetes cluster
 //! renews a `Lease` object every other second, so nearly all its disk writes would be that
 //! overhead, which wears out flash. The log already makes the renewals durable.
 //!

@@ -62,7 +62,7 @@ impl EventPager {
     pub fn read(&mut self) -> Result<Vec<Delivered>, ReadError> {
         let mut events = Vec::new();
         self.page(|view, mut event, previous| {
-            event.previous = previous.map(|item| view.record_once(item)).transpose()?;
+            event.previous = previous.map(|item| view.record_of(item)).transpose()?;
             let bytes = event.bytes();
             events.push(event);
             Ok(bytes)
