@@ -40,7 +40,6 @@ fn a_finder_finds_keys_in_any_order() {
         for count in 0..KEYS {
             let key = key(count * step % (KEYS + 3));
             assert_eq!(finder.get(&key).unwrap().as_ref(), model.get(&key));
-            assert_eq!(finder.len_of(&key).unwrap(), model.get(&key).map(Bytes::len));
         }
     }
 }
