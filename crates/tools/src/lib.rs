@@ -8,6 +8,7 @@ pub mod bench;
 pub mod certs;
 pub mod command;
 pub mod console;
+pub mod env_file;
 pub mod exit;
 pub mod go;
 pub mod inspect;

@@ -11,6 +11,7 @@ use super::folder::{Folder, Kind};
 use super::names::{LOOPBACK, Member, Role, Side};
 use super::record::{Hex, Record};
 use super::{Options, Result};
+use crate::env_file;
 use crate::go::push;
 use crate::wording::shell_word;
 
@@ -213,9 +214,8 @@ fn list_variable(side: Side) -> &'static str {
 
 /// Returns the last value that the settings give to `variable`.
 fn value(settings: &str, variable: &str) -> Option<String> {
-    let mut lines = settings.lines().rev().map(|line| line.trim().trim_start_matches("export "));
-    let value = lines.find_map(|line| line.strip_prefix(variable)?.strip_prefix('='))?;
-    Some(value.trim().trim_matches(['"', '\'']).to_owned())
+    let mut all = env_file::assignments(settings).into_iter();
+    Some(all.rfind(|it| it.name.trim_start_matches("export ") == variable)?.value)
 }
 
 /// Returns the members that have settings in the folder.

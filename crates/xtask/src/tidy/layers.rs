@@ -130,7 +130,7 @@ const LAYERS: [Crate; 8] = [
             &["exit", "go", "program"],
             &["command", "printer"],
             &["progress", "wording"],
-            &["offer"],
+            &["env_file", "offer"],
             &["session"],
             &["job", "times"],
             &["backup_flags"],
