@@ -13,6 +13,7 @@ mod endpoint;
 mod former;
 mod get;
 mod inspect;
+mod join;
 mod lease;
 mod lock;
 mod make_mirror;

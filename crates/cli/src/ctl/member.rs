@@ -15,6 +15,7 @@ use tools::session::context::Context;
 
 use super::MAINTENANCE;
 use super::get::is_serializable;
+use super::join::JOIN;
 
 const CONSISTENCY: Flag =
     Flag::with("consistency", Kind::String, "l", "Linearizable(l) or Serializable(s)");
@@ -51,6 +52,7 @@ pub(super) const MEMBER: Command = Command {
     children: &[
         Command::leaf("add <memberName> [options]", "Adds a member into the cluster", run!(add))
             .flags(&[LEARNER, NEW_PEER_URLS, PROMOTE]),
+        JOIN,
         Command::leaf("list", "Lists all members in the cluster", run!(list))
             .long(LIST_HELP)
             .flags(&[CONSISTENCY]),

@@ -116,7 +116,7 @@ impl Exit {
     }
 
     /// The error in the log that ends the process, or the message where it has none.
-    fn reason(&self) -> Option<String> {
+    pub fn reason(&self) -> Option<String> {
         let grave = || self.notices.iter().filter(|notice| notice.level >= Level::Warn);
         let mut fields = grave().flat_map(|notice| &notice.fields);
         let error = fields.find(|(name, _)| *name == "error").and_then(|(_, error)| error.as_str());

@@ -5,6 +5,7 @@ mod certs;
 mod command_line;
 mod demo;
 mod failover;
+mod join;
 mod locks;
 mod members;
 mod peer_urls;
