@@ -10,11 +10,11 @@ import data
 from catalog import Fixture, Step
 from costs import Command
 from data import VALUE, pod
-from protobuf import Message, encode
-from servers import Side
-
 from programs import Word
+from protobuf import Message, encode
 from rows.common import WITH_MEMORY, calls, expect, get, grant, http, put, put_128, start_small
+from rows.security import enable_auth, start_with_mutual_tls
+from servers import Side
 
 
 def command(side: Side, *arguments: Word, stdin: bytes = b"") -> Command:
@@ -213,9 +213,17 @@ def prune(side: Side, count: int) -> None:
 
 upkeep.add("lease-prune-10", functools.partial(prune, count=10), rounds=2)
 upkeep.add("lease-prune-2k", functools.partial(prune, count=2000), rounds=2)
+upkeep.add("doctor", beside("doctor", "member list", "endpoint status", "endpoint health", "alarm list"))
 
 
-@upkeep.row()
+@Fixture
+def administered(side: Side) -> None:
+    """Authentication is enabled. Commands have root's role by a certificate, because a password would cost etcd a hash for each."""
+    start_with_mutual_tls(side, "ecdsa")
+    enable_auth(side, app_is_root=True)
+
+
+@administered.row()
 def user_suspend(side: Side) -> None:
     """etcdctl revokes the user's only role."""
     role, no_password = b"role%d" % side.round, encode({1: True})
@@ -228,6 +236,4 @@ def user_suspend(side: Side) -> None:
     costs.tools(side, commands, len(users), with_server=True)
 
 
-upkeep.add("doctor", beside("doctor", "member list", "endpoint status", "endpoint health", "alarm list"))
-
-FIXTURES = backup, audit, tools, recovery, limits, upkeep
+FIXTURES = backup, audit, tools, recovery, limits, upkeep, administered

@@ -6,13 +6,12 @@ import api
 import certificates
 import costs
 from catalog import Fixture
+from clients import Grpc, Http
 from data import key
 from protobuf import Message, encode
-from servers import Side
-
-from clients import Grpc, Http
 from rows.common import GET_128, JSON_GET, LIST_1K, calls, connect_and_get, ctl, get, put, start_small
 from rows.watches import watched_puts
+from servers import Side
 
 PASSWORD = b"secret"
 READ_WRITE = 2
@@ -54,11 +53,13 @@ def connect_as(side: Side, user: bytes) -> Grpc:
         return side.connect(log_in(anonymous, user))
 
 
-def enable_auth(side: Side, role_count: int = 1) -> None:
+def enable_auth(side: Side, role_count: int = 1, *, app_is_root: bool = False) -> None:
     """Gives the user `app` so many roles, each with one prefix. Without a certificate, the rows' client logs in as that user."""
     names = [b"role%04d" % n for n in range(role_count - 1)] + [b"app"]
     permissions = {name: encode({1: READ_WRITE, 2: b"/%s/" % name, 3: b"/%s0" % name}) for name in names}
     grants = [(b"root", b"root"), *((b"app", name) for name in names)]
+    if app_is_root:
+        grants.append((b"app", b"root"))
     side.grpc.calls("Auth/UserAdd", [encode({1: user, 2: PASSWORD}) for user in (b"root", b"app")])
     side.grpc.calls("Auth/RoleAdd", [encode({1: name}) for name in [b"root", *names]], in_flight=32)
     side.grpc.calls("Auth/RoleGrantPermission", [encode({1: name, 2: permission}) for name, permission in permissions.items()], in_flight=32)
@@ -108,6 +109,16 @@ jwt.add("jwt-authenticate", authenticate)
 def user_add(side: Side) -> None:
     with connect_as(side, b"root") as root:
         costs.repeat(side, 5, lambda n: root.call("Auth/UserAdd", encode({1: b"u%d-%d" % (side.round, n), 2: PASSWORD})))
+
+
+@password.row()
+def password_first_login(side: Side) -> None:
+    """Quorate remembers a password that was right, so `password-authenticate` does not show the cost of bcrypt."""
+    users = [b"new%d-%d" % (side.round, n) for n in range(5)]
+    with connect_as(side, b"root") as root:
+        root.calls("Auth/UserAdd", [encode({1: user, 2: PASSWORD}) for user in users])
+    with side.connect() as anonymous:
+        costs.repeat(side, len(users), lambda n: log_in(anonymous, users[n]))
 
 
 password.add("ctl-get-password", ctl(b"--user=app:" + PASSWORD, "get", key(1), count=4))
