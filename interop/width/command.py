@@ -19,10 +19,9 @@ import catalog
 import costs
 import report
 from measure import Run
+from programs import ETCD, INTEROP, Programs
 from results import Quantity, Results
 from rows import ROWS
-
-from programs import ETCD, INTEROP, Programs
 
 PAGE = INTEROP.parent / "docs/reference/performance.md"
 REASONS = INTEROP / "width/reasons.toml"

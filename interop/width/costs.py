@@ -9,10 +9,9 @@ import time
 from collections.abc import Callable, Collection, Iterator, Sequence
 from typing import NamedTuple
 
+from programs import Word
 from results import Quantity
 from servers import COMMIT_SECONDS, Process, Side
-
-from programs import Word
 
 GNU_TIME = pathlib.Path("/usr/bin/time")
 TOOL_SECONDS_MAX = 120

@@ -8,7 +8,6 @@ import random
 from collections.abc import Iterable, Iterator
 
 import api
-
 from clients import Grpc
 
 WORDS = (

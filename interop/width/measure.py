@@ -14,10 +14,9 @@ from collections.abc import Iterator, Sequence
 import costs
 import report
 from catalog import Fixture, Row, Step
+from programs import Programs
 from results import Figure, Results
 from servers import Side, Unsupported
-
-from programs import Programs
 
 
 class RowError(Exception):

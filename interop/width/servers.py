@@ -13,13 +13,13 @@ import threading
 import time
 from collections.abc import Iterator, Sequence
 
+from processes import Failure
+
 import api
 from certificates import Certificates
-from processes import Failure
-from results import Quantity
-
 from clients import Address, CallError, Grpc, Http
 from programs import Programs, Word
+from results import Quantity
 
 START_SECONDS = 60
 # Both servers have committed a write to their database within this time.

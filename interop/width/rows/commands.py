@@ -10,9 +10,8 @@ import costs
 import data
 from catalog import Fixture
 from data import LAST_VALUE, VALUE, key
-from servers import Side
-
 from rows.common import WITH_MEMORY, ctl, get, start_small
+from servers import Side
 
 commands = Fixture(start_small, "commands")
 commands.add("ctl-get", ctl("get", key(1), count=8), quantities=WITH_MEMORY)

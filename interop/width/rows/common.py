@@ -6,13 +6,12 @@ import api
 import costs
 import data
 from catalog import Step
+from clients import CallError, Watch
 from data import VALUE, key
+from programs import Word
 from protobuf import Message
 from results import Quantity
 from servers import Side
-
-from clients import CallError, Watch
-from programs import Word
 
 WITH_MEMORY = Quantity.CPU, Quantity.MEMORY
 

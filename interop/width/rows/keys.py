@@ -9,9 +9,8 @@ from api import Order, Target
 from catalog import Fixture
 from data import APP, VALUE, json_body, key
 from results import Quantity
-from servers import Side
-
 from rows.common import GET_128, JSON_GET, LIST_1K, calls, connect_and_get, connect_and_http, get, http, put, put_128, start_small
+from servers import Side
 
 MEGABYTE = data.document(1, 1_000_000)
 COMPARE_128 = api.txn([api.op_put(put(0))], when=[api.exists(key(n)) for n in range(128)])

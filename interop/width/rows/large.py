@@ -11,9 +11,8 @@ import data
 from api import Order, Span, Target
 from catalog import Fixture
 from data import PODS, pod, teams
-from servers import Side
-
 from rows.common import WITH_MEMORY, calls, catch_up, ctl, http
+from servers import Side
 
 COUNT = 200_000
 

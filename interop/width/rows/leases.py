@@ -9,11 +9,10 @@ import costs
 import data
 from api import Order, Target
 from catalog import Fixture
-from protobuf import Message, encode
-from servers import COMMIT_SECONDS, Side
-
 from clients import Watch
+from protobuf import Message, encode
 from rows.common import calls, grant
+from servers import COMMIT_SECONDS, Side
 
 empty = Fixture(Side.start, "empty")
 

@@ -8,9 +8,8 @@ import data
 from catalog import Fixture
 from data import pod
 from protobuf import Message
-from servers import Side
-
 from rows.common import calls, expect
+from servers import Side
 
 REGISTRY = api.prefix(b"/registry/")
 

@@ -9,13 +9,12 @@ import certificates
 import costs
 import data
 from catalog import Fixture
+from programs import Word
 from protobuf import Message, encode
 from results import Quantity
-from servers import Side
-
-from programs import Word
 from rows.common import calls, connect_and_http, grant, put
 from rows.leases import lease_keep_alive
+from servers import Side
 
 nothing = Fixture(lambda _: None, "nothing")
 

@@ -7,12 +7,11 @@ import api
 import costs
 import data
 from catalog import Fixture
-from data import key
-from servers import Side
-
 from clients import Address, Grpc, Watch
+from data import key
 from rows.common import LIST_1K, calls, connect_and_get, get, put, put_128, start_small
 from rows.watches import watch_create_cancel, watch_new_stream
+from servers import Side
 
 
 def start_in_front(side: Side, address: Address, *command: str) -> None:

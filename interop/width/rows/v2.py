@@ -4,9 +4,8 @@ import contextlib
 
 import costs
 from catalog import Fixture
-from servers import Side
-
 from rows.common import connect_and_http, http
+from servers import Side
 
 FORM = "Content-Type: application/x-www-form-urlencoded\r\n"
 VALUE = "0123456789abcdef" * 8

@@ -9,13 +9,12 @@ import api
 import costs
 import data
 from catalog import Fixture
+from clients import Watch, WebSocket
 from data import APP, LAST_VALUE, VALUE, key
 from protobuf import Message
-from servers import Side
-
-from clients import Watch, WebSocket
 from rows.common import calls, catch_up, put
 from rows.keys import small
+from servers import Side
 
 JSON_WATCH = data.json_body({"create_request": {"key": key(1)}})
 
