@@ -19,6 +19,8 @@ pub mod file;
 pub mod filter;
 #[cfg_attr(not(target_os = "linux"), expect(unused_variables, reason = "hints have no fallback"))]
 pub mod process;
+#[cfg_attr(not(target_os = "linux"), expect(unused_variables, reason = "the fallback only reads"))]
+pub mod socket;
 
 use std::io;
 use std::path::Path;

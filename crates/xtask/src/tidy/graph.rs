@@ -36,7 +36,7 @@ const EDGES: [(&str, &[&str]); 23] = [
     // The client for its connections: names, proxies and certificates.
     ("backup", &["sys", "storage", "machine", "client", "text"]),
     // The machine for its watch hub.
-    ("proxy", &["proto", "machine", "rpc", "port", "client", "process"]),
+    ("proxy", &["sys", "proto", "machine", "rpc", "port", "client", "process"]),
     ("tools", &["sys", "proto", "client", "machine", "rpc", "backup", "text", "process"]),
     // `utl` forms a new cluster of a snapshot, with the checks of a member's first start, and writes nodes of the v2 API.
     (
