@@ -1,11 +1,11 @@
 //! Compares old versions of keys with the cluster, and writes them back in small transactions.
 
 use std::cell::Cell;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use bytes::Bytes;
 use client::{Client, Code, Error};
-use futures_util::future::try_join_all;
 use machine::rules::is_rule;
 use proto::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnion};
 use proto::etcdserverpb::request_op::Request;
@@ -112,16 +112,13 @@ impl<'a> Writer<'a> {
     }
 
     pub(super) async fn flush(&mut self) -> Result<(), Error> {
-        let (batch, client) = (std::mem::take(&mut self.batch), self.client());
+        let batch = std::mem::take(&mut self.batch);
         self.batch_bytes = 0;
-        let get = |old: &KeyValue| {
-            client.range(RangeRequest { key: old.key.clone(), ..RangeRequest::default() })
-        };
-        let present = try_join_all(batch.iter().map(get)).await?;
+        let mut present = self.present(&batch).await?;
         self.done.update(|done| done + batch.len() as u64);
         let (mut writes, mut leases) = (Vec::new(), BTreeMap::from([(0, true)]));
-        for (old, mut found) in batch.into_iter().zip(present) {
-            match found.kvs.pop() {
+        for old in batch {
+            match present.remove(&old.key) {
                 Some(now) if (&now.value, now.lease) == (&old.value, old.lease) => {
                     self.report.objects.keep(&now);
                     self.report.add(Outcome::Unchanged, &old.key)
@@ -143,6 +140,25 @@ impl<'a> Writer<'a> {
             }
         }
         self.write(&writes).await
+    }
+
+    /// Reads the keys of `batch` as they are now. They are neighbors unless many were added
+    /// between them, so one range usually has all.
+    async fn present(&self, batch: &[KeyValue]) -> Result<BTreeMap<Bytes, KeyValue>, Error> {
+        let mut wanted: BTreeSet<Bytes> = batch.iter().map(|old| old.key.clone()).collect();
+        let mut present = BTreeMap::new();
+        while let (Some(first), Some(last)) = (wanted.first(), wanted.last()) {
+            let (key, range_end) = (first.clone(), [&last[..], b"\0"].concat().into());
+            let limit = i64::try_from(wanted.len()).expect("a batch is short");
+            let request = RangeRequest { key, range_end, limit, ..RangeRequest::default() };
+            let page = self.client().range(request).await?;
+            let read_up_to = page.kvs.last().filter(|_| page.more).map(|now| now.key.clone());
+            let found = page.kvs.into_iter().filter(|now| wanted.contains(&now.key));
+            present.extend(found.map(|now| (now.key.clone(), now)));
+            let Some(read_up_to) = read_up_to else { break };
+            wanted.retain(|key| *key > read_up_to);
+        }
+        Ok(present)
     }
 
     async fn lease_exists(&self, id: i64, known: &mut BTreeMap<i64, bool>) -> Result<bool, Error> {

@@ -315,3 +315,19 @@ fn the_commands_of_the_manual_work() {
     assert!(ended.status.success(), "{ended:?}");
     assert_eq!(usage(&root, "/tenants/shop/")["keysLimit"], 100_000);
 }
+
+#[test]
+fn a_revert_finds_its_keys_among_newer_ones() {
+    let (_server, ctl) = start();
+    for key in ["a", "c", "e"] {
+        ctl.ok(&format!("put /app/{key} old"));
+    }
+    for key in ["b1", "b2", "b3", "b4", "c", "d1", "d2", "d3"] {
+        ctl.ok(&format!("put /app/{key} new"));
+    }
+    ctl.ok("del /app/a");
+    ctl.ok("revert /app/ --prefix --to-revision 4 --overwrite --apply");
+    let values = ctl.ok("get /app/ --prefix --print-value-only");
+    assert_eq!(values.replace('\n', " "), "old new new new new old new new new old ");
+    assert_eq!(json(&ctl, "get /app/e")["kvs"][0]["version"], 1);
+}
