@@ -104,7 +104,8 @@ fn load(text: &str) -> Result<Config, String> {
     let arguments: Vec<String> =
         ["quorate"].into_iter().chain(flags.split_whitespace()).map(str::to_owned).collect();
     let loaded = config::load(&arguments, &variables);
-    let config = loaded.map_err(|exit| exit.reason().unwrap_or(exit.stderr.trim().into()))?.config;
+    let config =
+        loaded.map_err(|exit| exit.reason().unwrap_or_else(|| exit.stderr.trim().into()))?.config;
     // Debian's unit for etcd sets the host's name, which this command does not see.
     if config.name == "default" && !variables.contains_key("ETCD_NAME") {
         return Err("it does not name the member; set ETCD_NAME".to_owned());

@@ -250,6 +250,7 @@ fn help_explains_how_the_membership_is_changed() {
     assert!(
         out.contains(
             "  add         Adds a member into the cluster\n  \
+             join        Prepares the stopped member of this machine to join a running cluster\n  \
              list        Lists all members in the cluster\n  \
              promote     Promotes a non-voting member in the cluster\n  \
              remove      Removes a member from the cluster\n  \
