@@ -77,7 +77,6 @@ pub use mvcc::hash::{BackendHashing, KeyValueHash, KeyValueHashing};
 pub use mvcc::ledger::FullPrefix;
 pub use mvcc::pager::{Bookmark, Collected, Page, Prunes, RangePager};
 pub use mvcc::range::Room;
-pub use mvcc::record::KeyValue as RecordFields;
 pub use mvcc::retention::Pin;
 pub use mvcc::txn::is_read_only;
 pub use mvcc::usage::{KeyUsage, UsageWalk};

@@ -57,6 +57,13 @@ fn a_checkpoint_has_the_bytes_that_are_documented() {
 }
 
 #[test]
+fn one_without_the_lengths_of_records_is_not_used() {
+    let lab = lab();
+    replace(&lab, include_bytes!("../../testdata/checkpoint/version-2.index"));
+    assert_eq!(loaded(&lab), None);
+}
+
+#[test]
 fn it_stays_usable_during_and_after_a_compaction_and_across_crashes() {
     let mut lab = lab();
     lab.crash();

@@ -90,7 +90,7 @@ fn a_page_of_large_records_ends_early_and_none_is_lost() {
 }
 
 #[test]
-fn a_long_list_from_the_disk_has_larger_pages_and_keeps_its_limit() {
+fn a_page_of_several_chunks_keeps_the_limit_of_its_list() {
     let mut lab = Lab::new(uncached());
     for number in 0..16_000 {
         lab.apply(put(&format!("k{number:05}"), &"v".repeat(1000)));
@@ -106,7 +106,7 @@ fn a_long_list_from_the_disk_has_larger_pages_and_keeps_its_limit() {
         let mut pager = lab.machine.reader().pager(&range).unwrap();
         let (mut keys, mut longest, mut end) = (vec![], 0, None);
         while end.is_none() {
-            let collected = pager.collect(256).unwrap();
+            let collected = pager.collect(1024).unwrap();
             let page = pager.read(collected).unwrap();
             keys.extend(
                 page.kvs.iter().map(|record| KeyValue::decode(record).unwrap().key.to_vec()),
@@ -136,15 +136,16 @@ fn a_list_is_measured_as_it_is_read_from_the_disk_and_from_the_tail() {
         let whole = lab.machine.reader().range(&range).unwrap().1;
         let mut pager = lab.machine.reader().pager(&range).unwrap();
         let (mut lengths, mut end) = (vec![], None);
+        let start = pager.bookmark();
         while end.is_none() {
-            let collected = pager.collect(256).unwrap();
+            let collected = pager.find(256).unwrap();
             let page = pager.measure(collected).unwrap();
             lengths.extend(page.kvs);
             end = page.end;
         }
         assert!(lengths.into_iter().eq(whole.kvs.iter().map(Bytes::len)), "{range:?}");
         assert_eq!(end, Some((whole.more, whole.count)));
-        pager.rewind();
+        pager.return_to(start);
         let mut records = vec![];
         while records.len() < whole.kvs.len() {
             let collected = pager.collect(256).unwrap();
@@ -152,6 +153,35 @@ fn a_list_is_measured_as_it_is_read_from_the_disk_and_from_the_tail() {
         }
         assert!(records == whole.kvs, "{range:?}");
     }
+}
+
+#[test]
+fn a_pruned_list_skips_the_keys_below_a_listed_one() {
+    let mut lab = Lab::new(uncached());
+    let mut expected = vec![];
+    for number in 0..700 {
+        expected.extend([
+            format!("k{number:03}"),
+            format!("k{number:03}\0"),
+            format!("k{number:03}\x01"),
+        ]);
+        lab.apply(put(&format!("k{number:03}\0below"), "v"));
+    }
+    for key in &expected {
+        lab.apply(put(key, "v"));
+    }
+    lab.commit();
+    let range = pb::RangeRequest { key: "k".into(), range_end: "l".into(), ..Default::default() };
+    let mut pager = lab.machine.reader().pager(&range).unwrap();
+    pager.prune(|key| key.ends_with(b"\0"));
+    let (mut keys, mut end) = (vec![], None);
+    while end.is_none() {
+        let collected = pager.collect(256).unwrap();
+        let page = pager.read(collected).unwrap();
+        keys.extend(page.kvs.iter().map(|kv| KeyValue::decode(kv).unwrap().key.to_vec()));
+        end = page.end;
+    }
+    assert!(keys.into_iter().eq(expected.into_iter().map(String::into_bytes)));
 }
 
 #[test]

@@ -139,13 +139,13 @@ async fn invalid_snapshots_change_nothing() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_snapshot_leaves_disk_space_for_the_log() {
-    // The log prepares two segments of 64 MB.
     let Some(tmpfs) = Tmpfs::mount() else {
         eprintln!("mounting is not permitted here");
         return;
     };
     let setup = Setup::new().data_dir(&tmpfs.path().join("data"));
     let place = Place::start_as(setup, &nowhere()).await;
+    std::fs::write(tmpfs.path().join("other"), vec![0; 112_000_000]).expect("room");
     let offer = offered_snapshot(&place);
     let refused = place.ask("POST /raft/snapshot", &framed(&offer, &vec![0; 24 << 20])).await;
     assert_eq!(refused.status, 500);

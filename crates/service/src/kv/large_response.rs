@@ -144,7 +144,7 @@ async fn read(
     let (mut measures, mut held) = (Vec::new(), Some(vec![Vec::new(); readers.len()]));
     for (number, reader) in readers.iter_mut().enumerate() {
         let (mut measure, mut has_ended) = (Measure::default(), false);
-        // Records from memory cost nothing if they are dropped again, so a cached list is walked once.
+        // Records from memory cost little if they are dropped, so a cached list is walked once.
         while !has_ended
             && !reader.has_waited()
             && let Some(lists) = &mut held

@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use machine::{Record, RecordFields};
+use machine::Record;
+use machine::mvcc::record;
 use prost::Message;
 use proto::mvccpb::KeyValue;
 use rpc::api::errors::not_of_v2;
@@ -178,7 +179,7 @@ impl Node {
 
     /// Like [`Self::decode`], for a record as the store has it.
     pub(super) fn of_record(record: &Record) -> Result<Self, Status> {
-        let fields = RecordFields::decode(record).ok_or_else(|| not_of_v2(b""))?;
+        let fields = record::KeyValue::decode(record).ok_or_else(|| not_of_v2(b""))?;
         Self::of_fields(fields.key, record.slice_ref(fields.value), fields.mod_revision)
     }
 

@@ -17,7 +17,7 @@ fn open(disk: &MemDisk, options: Options) -> Backend {
     Backend::open(Arc::new(disk.clone()), path(), TABLES, options).unwrap()
 }
 
-/// Returns letters that repeat nothing, so that only a dictionary makes them much shorter.
+/// Returns letters that repeat nothing, so that only a dictionary makes them shorter.
 fn letters(seed: &str, len: usize) -> Vec<u8> {
     let bytes = (0..len).flat_map(|part| Sha256::digest(format!("{seed} {part}")));
     bytes.map(|byte| b'a' + byte % 26).take(len).collect()
@@ -47,7 +47,7 @@ fn has_part_of(disk: &MemDisk, text: &[u8]) -> bool {
 fn dictionaries_follow_the_data_and_readers_get_the_original_bytes() {
     let (disk, mut model) = (MemDisk::new(), Model::new());
     let backend = open(&disk, OPTIONS);
-    assert!((3000..5000).contains(&fill(&backend, &mut model, "pod", 1)), "without a dictionary");
+    assert_eq!(fill(&backend, &mut model, "pod", 1), 0, "without a dictionary");
     assert!(fill(&backend, &mut model, "pod", 20) > 8500);
     assert!(fill(&backend, &mut model, "node", 60) > 8500);
     drop(backend);

@@ -3,7 +3,7 @@
 use super::*;
 
 pub(super) fn filled(disk: &MemDisk) -> (Backend, Model) {
-    let backend = open(disk.clone()).unwrap();
+    let backend = open_as_large(disk).unwrap();
     let mut model = Model::new();
     for step in 0_u32..6 {
         let key = |i: u32| Bytes::copy_from_slice(&(step * 1000 + i).to_be_bytes());
@@ -233,6 +233,20 @@ fn a_stale_checksum_beside_an_intact_block_is_no_damage() {
 }
 
 #[test]
+fn a_small_file_without_its_map_of_free_pages_opens_as_a_large_one() {
+    let (disk, mut model) = (MemDisk::new(), Model::new());
+    let running = open(disk.clone()).unwrap();
+    let batch = WriteBatch::new(vec![(KEY, put("key", "value"))]);
+    running.commit(&batch).unwrap();
+    apply(&mut model, &batch);
+    let [database, sums] =
+        [path(), &saved_sums::path_for(path())].map(|it| disk.contents(it).unwrap());
+    let backend = open_as_large(&disk_with(&database, &sums)).unwrap();
+    scrub(&backend).unwrap();
+    assert_eq!(contents(&backend).unwrap(), model);
+}
+
+#[test]
 fn a_crash_during_an_update_of_the_checksums_leaves_them_usable() {
     for pair in states().windows(2) {
         let [([database, before], _), ([_, after], _)] = pair else { unreachable!() };
@@ -269,7 +283,8 @@ fn the_reason_for_checksums_that_were_cut_says_so() {
 #[test]
 fn after_a_crash_a_received_copy_opens_without_being_read() {
     let (source, model) = filled(&MemDisk::new());
-    let (disk, options) = (MemDisk::new(), Options { step_bytes: 5000, ..Options::default() });
+    let disk = MemDisk::new();
+    let options = Options { step_bytes: 5000, verified_bytes_max: 0, ..Options::default() };
     let beside =
         Backend::create_beside(Arc::new(disk.clone()), Path::new("/new"), path(), TABLES, options);
     let mut writer = CopyWriter::new(beside.unwrap());
