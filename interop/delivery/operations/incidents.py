@@ -41,7 +41,8 @@ def split_brain(subnet: int) -> None:
         raise AssertionError("the import has overwritten a write of the kept side")
     third.run("skip-key")
     assert "Wrote 2 changes" in third.run("merge-writes")
-    third.join(through=first)
+    assert "has intact data" in third.join(through=first, block="join-replace")
+    third.shell("ls /var/lib/quorate/before-join/member/snap/db")
     report = first.run("one-cluster")
     assert "3 of 3 voters are up" in report and "All 3 members have the same keys" in report, report
     found = third.shell("quorate ctl get /app/ --prefix").replace("/app/", "").split()

@@ -85,18 +85,22 @@ class Machine:
         _name, *settings, _start = BLOCKS["cluster"].replace("quorate", program).splitlines()
         self.shell("\n".join([f"NAME=m{self.number} ADDRESS=10.0.0.{self.number}", *settings]))
 
-    def join(self, through):
-        first_line = f"export ETCDCTL_ENDPOINTS=http://10.0.0.{through.number}:2379"
-        if f" m{self.number}," in through.shell("quorate ctl member list"):
-            self.run("remove", first_line)
-        return self.add("join", first_line)
+    def join(self, through: Machine, block: str = "join") -> str:
+        """Runs a block with `member join`. Its start returns when the member votes, so the next one can follow at once."""
+        # `bash -e` ignores a failure left of `&&`, unless that list ends the script.
+        assert "member join" in BLOCKS[block].splitlines()[-1]
+        output = self.run(block, f"export ETCDCTL_ENDPOINTS=http://10.0.0.{through.number}:2379")
+        print(output, end="", flush=True)
+        members = self.shell("quorate ctl member list")
+        assert re.search(f"started, m{self.number},.*false", members), members
+        return output
 
-    def add(self, block: str, first_line: str | None = None, program: str = "quorate") -> str:
+    def add(self, block: str) -> str:
         """Runs a block that adds a member, which is refused until the others have been connected for five seconds."""
         until = time.monotonic() + 15
         while True:
             try:
-                return self.run(block, first_line, program)
+                return self.run(block)
             except AssertionError as error:
                 if not re.search("unhealthy cluster|up and healthy without it", str(error)) or time.monotonic() > until:
                     raise
@@ -119,7 +123,11 @@ def form(machines: list[Machine], program: str) -> None:
     everywhere(machines, lambda machine: machine.configure(program))
     machines[0].shell(f"sed -i s/,m2=.*// /etc/default/{program}; systemctl start {program}")
     for machine in machines[1:]:
-        machine.add("join", program=program)
+        if program == "quorate":
+            machine.join(through=machines[0])
+        else:
+            # A learner of etcd does not promote itself.
+            machine.shell(re.sub("quorate(?! ctl)", program, BLOCKS["join"]).replace("--apply", "--voter --apply"))
 
 
 class Keys:

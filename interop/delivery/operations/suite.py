@@ -219,7 +219,7 @@ def operate(machines):
     repair(machines, keys)
 
     third.lose()
-    third.join(through=first)
+    assert "Remove the old member" in third.join(through=first)
     keys.check()
 
     first.run("backup")
