@@ -21,7 +21,12 @@ impl Settings {
     pub(super) fn read(path: &Path) -> Result<Self, String> {
         let file = path.display();
         let text = fs::read_to_string(path).map_err(|error| {
-            format!("cannot read {file}: {error}; run the command as root on the member's machine")
+            let remedy = if error.kind() == std::io::ErrorKind::PermissionDenied {
+                "run the command as root"
+            } else {
+                "name the file of variables on the member's machine, such as /etc/default/quorate"
+            };
+            format!("cannot read {file}: {error}; {remedy}")
         })?;
         let config = load(&text).map_err(|cause| format!("{file}: {cause}"))?;
         let is_relative = |dir: &PathBuf| dir.is_relative();
