@@ -151,3 +151,22 @@ async fn a_file_that_may_not_grow_ends_the_member_and_loses_nothing() {
     assert!(last.contains("the member stopped itself") && last.contains("File too large"), "{log}");
     check(&setup.start(), &acknowledged).await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_new_log_restarts_on_a_disk_without_room_for_its_whole_segment() {
+    let Some(tmpfs) = Tmpfs::mount() else {
+        eprintln!("mounting is not permitted here");
+        return;
+    };
+    tmpfs.resize("size=48m");
+    let setup = Setup::new().data_dir(&tmpfs.path().join("data"));
+    let server = setup.start();
+    let client = Client::connect(&server).await;
+    for number in 0..60 {
+        let mut value = number.to_string().into_bytes();
+        value.resize(VALUE_BYTES, b' ');
+        client.put("key", value).await.expect("there is room");
+    }
+    drop(server);
+    check(&setup.start(), &BTreeMap::from([("key".to_owned(), 59)])).await;
+}

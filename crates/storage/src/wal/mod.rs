@@ -49,9 +49,9 @@ use segment::{Name, Segment, Space, Spare};
 /// Size of a segment, equal to etcd's; the last append may exceed it.
 pub const SEGMENT_BYTES: u64 = 64_000_000;
 
-/// A new log has reserved only twice this space, until it has used so much. Many never do, such as
-/// those of tests and of small clusters. Its segment has the usual length, as a sparse file.
-const NEW_LOG_BYTES: u64 = 8_000_000;
+/// The first segment is reserved in such steps, one or two ahead of its use. Many logs never need
+/// more, such as those of tests and of small clusters. The file has the usual length, with a hole.
+const FIRST_SEGMENT_STEP_BYTES: u64 = 8_000_000;
 
 /// Default number of segments to keep, that of etcd's `--max-wals`.
 pub const SEGMENTS_MAX: usize = 5;
@@ -105,8 +105,8 @@ impl Options {
     /// Returns the space of the segment `name` while it is used up to `end`.
     fn space(self, name: Name, end: u64) -> Space {
         let len = self.segment_bytes;
-        let is_new = name.sequence == 0 && end < NEW_LOG_BYTES;
-        Space { len, reserved: if is_new { len.min(2 * NEW_LOG_BYTES) } else { len } }
+        let ahead = (end / FIRST_SEGMENT_STEP_BYTES + 2) * FIRST_SEGMENT_STEP_BYTES;
+        Space { len, reserved: if name.sequence == 0 { len.min(ahead) } else { len } }
     }
 }
 
@@ -423,16 +423,14 @@ impl Wal {
         Ok(())
     }
 
-    /// Reserves space for the next segment, unless the log is new. A failure only costs the reservation: the next cut tries
-    /// again, and a failure there is a fault.
+    /// Reserves the next step of the first segment, or else the next segment. A failure only costs the
+    /// reservation: the next step or cut tries again, and a failure of a write or a cut is a fault.
     pub fn prepare_spare(&mut self) {
-        let space = self.space();
-        if space.reserved < space.len {
-            return;
+        let (space, Segment { file, path, .. }) = (self.space(), &self.tail);
+        let mut prepared = space.give(&**file).or_fault("reserve space for", path);
+        if prepared.is_ok() && space.reserved == space.len {
+            prepared = self.spare.prepare(&*self.disk, &self.dir, space);
         }
-        let Segment { file, path, .. } = &self.tail;
-        let prepared = space.give(&**file).or_fault("reserve space for", path);
-        let prepared = prepared.and_then(|()| self.spare.prepare(&*self.disk, &self.dir, space));
         if let Err(fault) = prepared {
             tracing::warn!(%fault, "no space is reserved for the next log segment");
         }

@@ -76,7 +76,9 @@ impl Wal {
     /// which could be read as the continuation of a later record.
     fn clear_end(&self, used: u64) -> Result<(), Fault> {
         let (disk, Segment { path, file, .. }) = (&*self.disk, &self.tail);
-        let space = Space { len: self.tail.len()?.max(self.options.segment_bytes), ..self.space() };
+        // Later steps of the first segment may have failed, and must not keep the log from opening.
+        let least = self.options.space(self.tail.name, 0);
+        let space = Space { len: self.tail.len()?.max(least.len), ..least };
         let clearing = clearing_path(&self.dir);
         let is_cleared =
             used <= self.tail_offset && !disk.exists(&clearing).or_fault("look for", &clearing)?;

@@ -267,7 +267,7 @@ fn an_append_is_one_write_and_a_sync_without_news_is_none() {
 }
 
 #[test]
-fn a_log_reserves_its_full_space_once_it_is_in_use() {
+fn a_new_log_reserves_its_space_as_it_is_used() {
     let dir = tempfile::tempdir().unwrap();
     let megabytes = || {
         let files = fs::read_dir(dir.path()).unwrap().map(|it| it.unwrap().metadata().unwrap());
@@ -275,8 +275,8 @@ fn a_log_reserves_its_full_space_once_it_is_in_use() {
             / 1_000_000
     };
     let mut wal = Wal::create(disk(), dir.path(), IDENTITY, Options::default()).unwrap();
-    for (index, expected) in [(1, 16), (2, 128)] {
-        wal.append(&[entry(index, 1, vec![1; 5_000_000])], None).unwrap();
+    for (index, added, expected) in [(1, 5, 16), (2, 5, 24), (3, 20, 40), (4, 20, 128)] {
+        wal.append(&[entry(index, 1, vec![1; added * 1_000_000])], None).unwrap();
         wal.sync().unwrap();
         assert_eq!(megabytes(), expected);
         drop(wal);
