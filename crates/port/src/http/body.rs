@@ -77,7 +77,28 @@ impl Body for ResponseBody {
 
 /// A request body: chunks as they arrive.
 #[derive(Debug)]
-pub struct RequestBody(UnsyncBoxBody<Bytes, io::Error>);
+pub struct RequestBody {
+    chunks: UnsyncBoxBody<Bytes, io::Error>,
+    /// Whether the body is read to its end when it is dropped.
+    is_skipped: bool,
+}
+
+/// The longest body that is skipped, as in Go.
+const SKIPPED_BYTES_MAX: u64 = 256 << 10;
+/// A body that never comes must not hold up a stop.
+const SKIP_TIME_MAX: std::time::Duration = std::time::Duration::from_secs(1);
+
+impl Drop for RequestBody {
+    fn drop(&mut self) {
+        if self.is_skipped
+            && let Ok(runtime) = tokio::runtime::Handle::try_current()
+        {
+            let mut chunks = std::mem::take(&mut self.chunks);
+            let skip = async move { while let Some(Ok(_)) = chunks.frame().await {} };
+            runtime.spawn(async { tokio::time::timeout(SKIP_TIME_MAX, skip).await });
+        }
+    }
+}
 
 impl RequestBody {
     /// Wraps the body of a request of any HTTP version.
@@ -86,13 +107,26 @@ impl RequestBody {
         B: Body<Data = Bytes> + Send + 'static,
         B::Error: Into<Box<dyn std::error::Error + Send + Sync>>,
     {
-        Self(body.map_err(io::Error::other).boxed_unsync())
+        Self { chunks: body.map_err(io::Error::other).boxed_unsync(), is_skipped: false }
+    }
+
+    /// Wraps the body of a request of HTTP/1.1, and skips a short one that nobody begins to read.
+    ///
+    /// Otherwise the connection would end without notice after a response such as 404, and fail
+    /// the next request of a client that tries `/v3alpha` and then `/v3`.
+    pub(super) fn of_http1(head: &http::request::Parts, body: hyper::body::Incoming) -> Self {
+        let is_short = matches!(body.size_hint().exact(), Some(1..=SKIPPED_BYTES_MAX));
+        let mut body = Self::new(body);
+        // Such a client sends no body after a refusal.
+        body.is_skipped = is_short && !head.headers.contains_key(http::header::EXPECT);
+        body
     }
 
     /// Waits for the next chunk; `None` at the end. Cancel-safe.
     pub async fn next(&mut self) -> Option<io::Result<Bytes>> {
+        self.is_skipped = false;
         loop {
-            match self.0.frame().await? {
+            match self.chunks.frame().await? {
                 // Trailers are ignored.
                 Ok(frame) => {
                     if let Ok(data) = frame.into_data() {

@@ -83,7 +83,8 @@ where
             let response = if is_too_long(&head) {
                 text(StatusCode::REQUEST_HEADER_FIELDS_TOO_LARGE, "")
             } else {
-                handler.respond(&options, head, RequestBody::new(body)).await
+                let body = RequestBody::of_http1(&head, body);
+                handler.respond(&options, head, body).await
             };
             upgrade.set(handshake.filter(|_| response.status() == StatusCode::SWITCHING_PROTOCOLS));
             // The body holds the request, which counts as open until the response is complete.

@@ -276,3 +276,19 @@ async fn one_certificate_can_be_authority_server_and_client() {
     let other = Authority::new().path("ca.pem").display().to_string();
     assert_ne!(put(&other).0, Some(0));
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_connection_goes_on_after_a_response_that_precedes_the_body() {
+    let server = Setup::new().start();
+    let mut stream = TcpStream::connect(server.address()).await.expect("it listens");
+    let head = "POST /v3alpha/kv/range HTTP/1.1\r\nHost: localhost\r\nContent-Length: 2\r\n\r\n";
+    stream.write_all(head.as_bytes()).await.expect("it is open");
+    let mut status = [0; 12];
+    stream.read_exact(&mut status).await.expect("a response");
+    assert_eq!(&status, b"HTTP/1.1 404");
+    let next = b"{}GET /version HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n";
+    stream.write_all(next).await.expect("it is still open");
+    let mut rest = String::new();
+    stream.read_to_string(&mut rest).await.expect("the second response");
+    assert!(rest.contains("etcdserver"), "{rest}");
+}

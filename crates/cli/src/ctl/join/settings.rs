@@ -21,7 +21,7 @@ impl Settings {
     pub(super) fn read(path: &Path) -> Result<Self, String> {
         let file = path.display();
         let text = fs::read_to_string(path).map_err(|error| {
-            let remedy = if error.kind() == std::io::ErrorKind::PermissionDenied {
+            let remedy = if error.kind() == io::ErrorKind::PermissionDenied {
                 "run the command as root"
             } else {
                 "name the file of variables on the member's machine, such as /etc/default/quorate"
