@@ -114,7 +114,10 @@ fn role(invocation: &Invocation, settings: &Settings) -> Result<Role, Failure> {
 async fn list_members(context: &Context) -> Result<(Client, MemberListResponse), String> {
     let client = context.client().await.map_err(|failure| {
         let cause = failure.message.unwrap_or_default();
-        format!("{cause}.\nCheck the flags for TLS, and note that --endpoints has to name other members than this one")
+        format!(
+            "{cause}.\nCheck the flags for TLS, and note that --endpoints has to name other \
+             members than this one"
+        )
     })?;
     let list = client.with_timeout(context.command_timeout).member_list(true).await;
     let list = list.map_err(|error| {
