@@ -50,7 +50,11 @@ fn push_quoted(text: &mut String, c: char) {
 /// Returns whether Go prints `c` without an escape.
 fn is_printable(c: char) -> bool {
     use GeneralCategoryGroup::{Other, Separator};
-    c == ' ' || !matches!(c.general_category_group(), Other | Separator)
+    // A search in Unicode's tables would take three quarters of the time to print ordinary values.
+    if c.is_ascii() {
+        return !c.is_ascii_control();
+    }
+    !matches!(c.general_category_group(), Other | Separator)
 }
 
 /// Appends to a text.
