@@ -94,9 +94,15 @@ struct Listing {
 /// A position in a list.
 #[derive(Debug)]
 pub struct Bookmark {
-    walk: Option<Walk>,
-    next: usize,
+    next: Next,
     bytes: usize,
+}
+
+/// Where a list continues, for each kind of [`Source`].
+#[derive(Debug)]
+enum Next {
+    InIndex(Walk),
+    InSorted(usize),
 }
 
 /// The keys of a piece.
@@ -215,20 +221,20 @@ impl RangePager {
 
     /// Returns the position, for [`Self::return_to`].
     pub fn bookmark(&self) -> Bookmark {
-        let Self { source, bytes, .. } = self;
-        match source {
-            Source::Index(walk) => Bookmark { walk: Some(walk.clone()), next: 0, bytes: *bytes },
-            Source::Sorted(listing) => Bookmark { walk: None, next: listing.next, bytes: *bytes },
+        let next = match &self.source {
+            Source::Index(walk) => Next::InIndex(walk.clone()),
+            Source::Sorted(listing) => Next::InSorted(listing.next),
             Source::Unsorted => unreachable!("a list is sorted before its first piece"),
-        }
+        };
+        Bookmark { next, bytes: self.bytes }
     }
 
     /// Continues at a position that this pager has had since it was last reset.
-    pub fn return_to(&mut self, Bookmark { walk, next, bytes }: Bookmark) {
+    pub fn return_to(&mut self, Bookmark { next, bytes }: Bookmark) {
         self.bytes = bytes;
-        match (&mut self.source, walk) {
-            (Source::Sorted(listing), None) => listing.next = next,
-            (Source::Index(own), Some(walk)) => *own = walk,
+        match (&mut self.source, next) {
+            (Source::Sorted(listing), Next::InSorted(next)) => listing.next = next,
+            (Source::Index(own), Next::InIndex(walk)) => *own = walk,
             _ => unreachable!("the bookmark is of this list"),
         }
     }
