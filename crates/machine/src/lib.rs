@@ -64,6 +64,7 @@ pub use backend_job::{
     Stepped,
 };
 pub use changed_keys::changes_a_key_twice;
+pub use command::empty_revocation::{EmptyRevocation, UsedLeases, empty_revocation};
 pub use command::{Author, granted_lease, legacy_path, request_id, revokes_lease};
 pub use commit::Commit;
 pub use committed::Committed;

@@ -225,6 +225,12 @@ pub enum LeaseRequestKind {
         /// The lease.
         id: i64,
     },
+    /// The same for the check of a renewal. It does not wait for the end of a long entry, because
+    /// the lease would expire meanwhile.
+    KeysForRenewal {
+        /// The lease.
+        id: i64,
+    },
 }
 
 /// The state in a snapshot from the leader.

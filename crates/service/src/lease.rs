@@ -3,7 +3,7 @@
 use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
 
 use bytes::{Bytes, BytesMut};
-use machine::{Access, quota};
+use machine::{Access, empty_revocation, quota};
 use node::{Answer, LeaseRequestKind};
 use prost::Message as _;
 use proto::etcdserverpb::{
@@ -31,7 +31,7 @@ use crate::recording::noted;
 use crate::requests::log_request;
 use crate::response::encode;
 use crate::runtime::{MemberRequest, MemberResponse};
-use crate::write::{check_space, propose};
+use crate::write::{Entry, check_space, propose};
 
 /// The keys in the response to `LeaseTimeToLive`.
 const KEYS_FIELD: u32 = 5;
@@ -79,6 +79,20 @@ pub(crate) async fn revoke(
     let (revision, reply) = propose(context, Some(permit), logged()).await?;
     noted::applied(context, permit, revision, &reply, logged);
     Ok(encode::applied(context, (revision, reply)))
+}
+
+/// Revokes a lease unless a key has it. Only the leader can know that, when it appends the entry.
+pub(crate) async fn revoke_empty(
+    context: &Context,
+    permit: &Permit<'_>,
+    request: LeaseRevokeRequest,
+) -> Result<Payload, Status> {
+    if !context.status().is_leader() {
+        return Err(errors::NOT_LEADER);
+    }
+    let id = context.node.request_id();
+    let entry = Entry::with_id(context, Some(permit), id, empty_revocation(id, request.id))?;
+    Ok(encode::applied(context, entry.apply(context, Some(permit)).await?))
 }
 
 pub(crate) async fn time_to_live(
@@ -186,7 +200,8 @@ pub(crate) async fn leases(context: &Context, permit: &Permit<'_>) -> Result<Pay
     let ids = ids.iter().copied().filter(|id| !reserved::is_lease(context, *id));
     if needs_rights(context, permit)? {
         for id in ids.clone() {
-            check_keys(context, permit, id, Access::Read).await?;
+            ReadRight::to_access(context, permit, Access::Read, &keys(context, id).await?)
+                .map(drop)?;
         }
     }
     Ok(Payload::of(&LeaseLeasesResponse {
@@ -201,22 +216,21 @@ fn needs_rights(context: &Context, permit: &Permit<'_>) -> Result<bool, Status> 
     Ok(context.reader().auth().check_admin(&author).is_err())
 }
 
-/// Refuses a caller without access to all keys of a lease. Returns the keys.
-async fn check_keys(
+/// Refuses a caller who may not write all keys of a lease. Returns the keys.
+async fn check_renewal(
     context: &Context,
     permit: &Permit<'_>,
     lease: i64,
-    access: Access,
 ) -> Result<Vec<Bytes>, Status> {
-    let keys = keys(context, lease).await?;
-    ReadRight::to_access(context, permit, access, &keys).map(drop)?;
+    let keys = keys_for_renewal(context, lease).await?;
+    ReadRight::to_access(context, permit, Access::Write, &keys).map(drop)?;
     Ok(keys)
 }
 
 /// Refuses a forwarded keep-alive if its member has `checked` other keys than the lease has here.
 async fn confirm_keys(context: &Context, lease: i64, checked: Option<u64>) -> Result<(), Status> {
     match checked {
-        Some(checked) if checked != hash(&keys(context, lease).await?) => {
+        Some(checked) if checked != hash(&keys_for_renewal(context, lease).await?) => {
             Err(errors::LEASE_KEYS_CHANGED)
         }
         _ => Ok(()),
@@ -231,8 +245,15 @@ fn hash(keys: &[Bytes]) -> u64 {
 
 /// Returns the keys of a lease, as it is applied here.
 pub(crate) async fn keys(context: &Context, id: i64) -> Result<Vec<Bytes>, Status> {
-    let answer =
-        context.node.lease(LeaseRequestKind::Keys { id }).await.map_err(IntoStatus::into_status)?;
+    ask_for_keys(context, LeaseRequestKind::Keys { id }).await
+}
+
+async fn keys_for_renewal(context: &Context, id: i64) -> Result<Vec<Bytes>, Status> {
+    ask_for_keys(context, LeaseRequestKind::KeysForRenewal { id }).await
+}
+
+async fn ask_for_keys(context: &Context, kind: LeaseRequestKind) -> Result<Vec<Bytes>, Status> {
+    let answer = context.node.lease(kind).await.map_err(IntoStatus::into_status)?;
     let Answer::LeaseKeys(keys) = answer else {
         unreachable!("a list of keys is answered by one, not {answer:?}")
     };
@@ -270,7 +291,7 @@ async fn keep_alive(
         decode(message).inspect_err(|status| context.thread_stats().keep_alive_broken(status))?;
     permit.take(context, &context.queues.keep_alives, Cost::call(0)).await?;
     let checked = if needs_rights(context, permit)? {
-        Some(hash(&Box::pin(check_keys(context, permit, id, Access::Write)).await?))
+        Some(hash(&Box::pin(check_renewal(context, permit, id)).await?))
     } else {
         None
     };

@@ -514,6 +514,7 @@ async fn rarer_unary(
         Method::Compact => kv::compact(context, permit, decode(message)?).await,
         Method::LeaseGrant => lease::grant(context, permit, decode(message)?).await,
         Method::LeaseRevoke => lease::revoke(context, permit, decode(message)?).await,
+        Method::LeaseRevokeEmpty => lease::revoke_empty(context, permit, decode(message)?).await,
         Method::LeaseTimeToLive => lease::time_to_live(context, permit, decode(message)?).await,
         Method::LeaseLeases => lease::leases(context, permit).await,
         Method::MemberList => cluster::list(context, decode(message)?).await,

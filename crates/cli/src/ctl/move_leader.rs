@@ -60,7 +60,7 @@ async fn run(invocation: Invocation) -> Result<(), Failure> {
 }
 
 /// Returns a client of the member at `endpoint` and its id, if that member is the leader.
-async fn leader_at(
+pub(super) async fn leader_at(
     client: &Client,
     endpoint: &str,
 ) -> Result<Option<(Client, u64)>, client::Error> {

@@ -6,7 +6,7 @@
 use std::cell::Cell;
 use std::time::Duration;
 
-use client::{Client, Error};
+use client::{Client, Code, Error};
 use futures_util::{StreamExt as _, stream};
 use serde::Serialize;
 use tools::command::{Command, Flag, Invocation, Kind, run};
@@ -15,6 +15,8 @@ use tools::progress::showing;
 use tools::session::context::Context;
 use tools::session::{log, print};
 use tools::wording::{counted, is_json};
+
+use super::move_leader::leader_at;
 
 const APPLY: Flag = Flag::switch("apply", "Revoke the leases; without it, only count them");
 const IDLE: Flag = Flag::with(
@@ -66,7 +68,10 @@ async fn prune(invocation: Invocation) -> Result<(), Failure> {
     }
     let context = Context::new(&invocation)?;
     let is_json = is_json(context.printer.format)?;
-    let client = context.client().await?;
+    let mut client = context.client().await?;
+    if applies {
+        client = leader(&client.with_timeout(context.command_timeout)).await?;
+    }
     let client = || client.with_timeout(context.command_timeout);
     let leases = client().lease_leases().await?.leases;
     let (mut report, done) = (Report { applied: applies, ..Report::default() }, Cell::new(0));
@@ -86,8 +91,26 @@ async fn prune(invocation: Invocation) -> Result<(), Failure> {
     };
     let ended = showing(|| format!("checked {} of {}", done.get(), leases.len()), work).await;
     print(&if is_json { format!("{}\n", serde_json::json!(report)) } else { report.text() })?;
-    ended
-        .map_err(|error| Failure::new(ERROR, format!("{error}; the other leases were not checked")))
+    ended.map_err(|error| {
+        let rest = if error.code() == Some(Code::Unimplemented) {
+            "this leader cannot revoke a lease on the condition that it has no keys"
+        } else {
+            "the other leases were not checked"
+        };
+        Failure::new(ERROR, format!("{error}; {rest}"))
+    })
+}
+
+/// Returns a client of the leader, which alone can tell that a lease gets no key meanwhile.
+async fn leader(client: &Client) -> Result<Client, Failure> {
+    let members = client.member_list(true).await?.members;
+    let listed = members.iter().flat_map(|member| &member.client_urls);
+    for endpoint in client.endpoints().iter().chain(listed) {
+        if let Ok(Some((leader, _id))) = leader_at(client, endpoint).await {
+            return Ok(leader);
+        }
+    }
+    Err(Failure::new(ERROR, "cannot reach the leader; add its address to --endpoints"))
 }
 
 async fn examine(
@@ -96,7 +119,7 @@ async fn examine(
     idle: Option<Duration>,
     applies: bool,
 ) -> Result<Found, Error> {
-    // The keys come second, because a lease may have millions, and the revocation follows at once.
+    // The keys come second, because a lease may have millions, and most that are in use are recent.
     for with_keys in [false, true] {
         let lease = client.lease_time_to_live(id, with_keys).await?;
         if lease.ttl < 0 {
@@ -114,8 +137,11 @@ async fn examine(
         }
     }
     if applies {
-        match client.lease_revoke(id).await {
-            Err(error) if error.is_lease_not_found() => return Ok(Found::Ended),
+        match client.lease_revoke_empty(id).await {
+            Err(error) if error.is_lease_not_found() => {
+                let has_ended = client.lease_time_to_live(id, false).await?.ttl < 0;
+                return Ok(if has_ended { Found::Ended } else { Found::WithKeys });
+            }
             revoked => revoked.map(drop)?,
         }
     }

@@ -6,6 +6,7 @@
 
 mod auth;
 mod conf_change;
+pub(crate) mod empty_revocation;
 mod mistyped;
 
 use bytes::Bytes;

@@ -44,8 +44,9 @@ impl Node {
         {
             let Committed { index, term, ref payload } = entry;
             let at = LogPosition { index, term };
+            let is_long = self.machine.has_unfinished();
             if let Some(observer) = &mut self.apply_queue.observer
-                && !self.machine.has_unfinished()
+                && !is_long
             {
                 observer.apply_started(index, term, payload.data());
             }
@@ -62,6 +63,11 @@ impl Node {
             assert!(self.applied() >= index, "the machine has the entry that raft learns of");
             self.consensus.applied_to(index);
             has_applied = true;
+            if is_long {
+                // Lists of leases are made between entries. Under a stream of long entries, no turn
+                // would end there.
+                *slice = Slice::new(0);
+            }
         }
         Ok(has_applied)
     }

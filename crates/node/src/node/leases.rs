@@ -3,12 +3,15 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use machine::{EmptyRevocation, UsedLeases};
+
 use super::Node;
+use crate::consensus::Payload;
 #[cfg(feature = "planted-faults")]
 use crate::fault_injection::{Planted, is_planted};
 use crate::internal::encode;
 use crate::requests::leases::{LeaseContext, LeaseRequests};
-use crate::requests::proposals::Purpose;
+use crate::requests::proposals::{Purpose, Queue};
 use crate::{Effects, LeaseRequest};
 
 /// The number of expired leases that are revoked in one turn; the lessor has bounds of its own.
@@ -66,6 +69,31 @@ impl Node {
         self.machine.lessor_mut().put_off(&refused);
         self.propose_queued();
         self.requests.proposals.drop_leader_proposals();
+    }
+
+    /// Takes the effect from each [`EmptyRevocation`] whose lease has a key, or may get one from an
+    /// earlier entry. Raft has to be given `queue` at once. A later put fails for lack of its lease.
+    pub(super) fn check_empty_revocations(&self, queue: &mut Queue, is_leader: bool) {
+        if queue.iter().all(|(_, content)| EmptyRevocation::of(content.data()).is_none()) {
+            return;
+        }
+        // A follower does not know which entries the leader will put first.
+        let unapplied = self.consensus.unapplied().filter(|_| is_leader);
+        let mut used = UsedLeases::default();
+        for data in unapplied.iter().flatten() {
+            used.add(data);
+        }
+        for (_, content) in queue {
+            let Payload::Request(data) = content else { continue };
+            let Some(revocation) = EmptyRevocation::of(data) else {
+                used.add(data);
+                continue;
+            };
+            let has_keys = self.machine.lessor().keys(revocation.lease).next().is_some();
+            if unapplied.is_none() || has_keys || used.may_contain(revocation.lease) {
+                *data = revocation.without_effect();
+            }
+        }
     }
 
     /// Resets the remaining time of leases in the replicated state, so that a new leader does not

@@ -87,6 +87,7 @@ impl Node {
         }
         let is_leader = status.is_leader();
         let mut queue = self.requests.proposals.take_queue(is_leader);
+        self.check_empty_revocations(&mut queue, is_leader);
         while let Some((_, content)) = queue.front() {
             let result = if let Payload::ConfChange(change) = content {
                 #[cfg(feature = "planted-faults")]

@@ -31,7 +31,7 @@ pub(crate) struct LeaseRequests {
     for_index: BTreeMap<(u64, u64), Waiting>,
     /// Keep-alives by the lease that has to be revoked or lose its checkpoint first, and by arrival.
     for_lease: BTreeMap<(i64, u64), Waiting>,
-    /// Requests for lists, by arrival.
+    /// Requests for lists: those for renewals, and then the others by arrival.
     for_list: VecDeque<Waiting>,
     /// The number of requests so far.
     arrivals: u64,
@@ -47,6 +47,12 @@ struct Waiting {
     index: u64,
     /// The number of requests before it.
     arrival: u64,
+}
+
+impl Waiting {
+    fn is_for_renewal(&self) -> bool {
+        matches!(self.request.kind, LeaseRequestKind::KeysForRenewal { .. })
+    }
 }
 
 /// What a request waits for.
@@ -168,9 +174,9 @@ impl LeaseRequests {
 
     fn answer_lists(&mut self, context: &mut LeaseContext<'_>, completions: &mut Vec<Completion>) {
         let mut lists = Lists::default();
-        while !context.is_applying
-            && lists.bytes < LISTS_BYTES_MAX
-            && let Some(waiting) = self.for_list.pop_front()
+        while lists.bytes < LISTS_BYTES_MAX
+            && let Some(waiting) =
+                self.for_list.pop_front_if(|it| !context.is_applying || it.is_for_renewal())
         {
             let answer = match waiting.request.kind {
                 LeaseRequestKind::TimeToLive { id, .. } => {
@@ -178,7 +184,9 @@ impl LeaseRequests {
                 }
                 // Every member answers from its own state.
                 LeaseRequestKind::Leases => lists.leases(context.lessor),
-                LeaseRequestKind::Keys { id } => Answer::LeaseKeys(lists.keys(context.lessor, id)),
+                LeaseRequestKind::Keys { id } | LeaseRequestKind::KeysForRenewal { id } => {
+                    Answer::LeaseKeys(lists.keys(context.lessor, id))
+                }
                 LeaseRequestKind::KeepAlive { .. } => unreachable!("it requests no list"),
             };
             completions.push(Completion { token: waiting.request.token, answer });
@@ -267,7 +275,9 @@ impl LeaseRequests {
                     Ok(time_to_live(id, None, context))
                 }
             }
-            LeaseRequestKind::Leases | LeaseRequestKind::Keys { .. } => Err(WaitsFor::List),
+            LeaseRequestKind::Leases
+            | LeaseRequestKind::Keys { .. }
+            | LeaseRequestKind::KeysForRenewal { .. } => Err(WaitsFor::List),
         };
         match answer {
             Ok(answer) => completions.push(Completion { token: waiting.request.token, answer }),
@@ -279,6 +289,7 @@ impl LeaseRequests {
             Err(_) if self.len() >= WAITING_MAX => {
                 completions.push(failed(waiting.request, Failure::TooManyRequests));
             }
+            Err(WaitsFor::List) if waiting.is_for_renewal() => self.for_list.push_front(waiting),
             Err(WaitsFor::List) => self.for_list.push_back(waiting),
             Err(WaitsFor::Applied) => {
                 self.for_index.insert((waiting.index, waiting.arrival), waiting);
@@ -478,6 +489,12 @@ mod tests {
         assert!(completions.is_empty(), "lists come at the end of the turn");
         fixture.requests.retry(&mut context, &mut completions);
         assert!(completions.is_empty(), "a lease may have lost some of its keys");
+        let kind = LeaseRequestKind::KeysForRenewal { id: 2 };
+        let renewal = vec![LeaseRequest { token: Token(9), kind }];
+        fixture.requests.admit(renewal, &mut context, &mut completions);
+        fixture.requests.retry(&mut context, &mut completions);
+        let answered: Vec<_> = completions.drain(..).map(|done| done.token).collect();
+        assert_eq!(answered, [Token(9)], "no long entry delays a renewal");
         context.is_applying = false;
         fixture.requests.retry(&mut context, &mut completions);
         let answers: Vec<Answer> = completions.drain(..).map(|done| done.answer).collect();

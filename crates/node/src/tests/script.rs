@@ -254,6 +254,15 @@ impl World {
                 let revoke = pb::LeaseRevokeRequest { id: number(&mut args)? };
                 self.propose(name, |request| request.lease_revoke = Some(revoke))?
             }
+            "revoke_empty" => {
+                let lease = number(&mut args)?;
+                self.propose(name, |request| {
+                    let header = request.header.take();
+                    let id = header.as_ref().map_or(0, |header| header.id);
+                    *request =
+                        pb::InternalRaftRequest { header, ..machine::empty_revocation(id, lease) };
+                })?
+            }
             "keepalive" => {
                 let id = number(&mut args)?;
                 self.lease(name, LeaseRequestKind::KeepAlive { id })?

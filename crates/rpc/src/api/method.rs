@@ -197,6 +197,9 @@ methods! {
         InspectInfo = "Info" Unary Administrator,
         InspectPrefixes = "Prefixes" Unary Administrator,
     }
+    "quoratepb.Leases" {
+        LeaseRevokeEmpty = "RevokeEmpty" Unary Administrator,
+    }
     "quoratepb.Members" {
         MemberAddPromoting = "AddPromoting" Unary Administrator,
         MemberReplace = "Replace" Unary Administrator,
@@ -263,6 +266,7 @@ impl Method {
                     | Self::Txn
                     | Self::LeaseGrant
                     | Self::LeaseRevoke
+                    | Self::LeaseRevokeEmpty
                     | Self::Lock
                     | Self::Unlock
                     | Self::Campaign

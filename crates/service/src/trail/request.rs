@@ -27,7 +27,7 @@ fn class(method: Method, message: &Bytes) -> Class {
         | M::InspectUsage | M::InspectLoad | M::InspectRequests | M::InspectWatchers | M::InspectTimes | M::InspectInfo
         | M::InspectPrefixes => Class::ByKeys,
         // Keys and leases.
-        M::Put | M::DeleteRange | M::LeaseGrant | M::LeaseRevoke
+        M::Put | M::DeleteRange | M::LeaseGrant | M::LeaseRevoke | M::LeaseRevokeEmpty
         | M::Lock | M::Unlock | M::Campaign | M::Proclaim | M::Resign
         // Users and maintenance.
         | M::Authenticate | M::AuthEnable | M::AuthDisable
@@ -45,6 +45,7 @@ fn class(method: Method, message: &Bytes) -> Class {
 pub(super) fn name(method: Method) -> &'static str {
     match method {
         Method::MemberAddPromoting => "MemberAddPromoting",
+        Method::LeaseRevokeEmpty => "LeaseRevokeEmpty",
         Method::MemberReplace => "MemberReplace",
         _ => method.name(),
     }
@@ -87,7 +88,7 @@ pub(super) fn describe(line: &mut Line, reads: &Prefixes, method: Method, messag
             set(Access::Read, &prefix, &prefix_end(&prefix), 0);
         }
         Method::Unlock => set(Access::Delete, &decoded::<UnlockRequest>(message).key, b"", 0),
-        Method::LeaseRevoke | Method::LeaseTimeToLive => {
+        Method::LeaseRevoke | Method::LeaseRevokeEmpty | Method::LeaseTimeToLive => {
             line.lease = decoded::<pb::LeaseRevokeRequest>(message).id
         }
         _ => line.subject = subject::of_request(method, message),

@@ -326,7 +326,8 @@ impl World {
                 let id = match kind {
                     LeaseRequestKind::KeepAlive { id }
                     | LeaseRequestKind::TimeToLive { id, .. }
-                    | LeaseRequestKind::Keys { id } => id,
+                    | LeaseRequestKind::Keys { id }
+                    | LeaseRequestKind::KeysForRenewal { id } => id,
                     LeaseRequestKind::Leases => 0,
                 };
                 if let (Answer::KeptAlive { ttl: 1.., .. }, Some(process)) =

@@ -99,6 +99,7 @@ fn expected(method: Method) -> (Row, &'static str, &'static str) {
         Method::MemberAddPromoting => {
             (ADMINISTRATORS, "", r#"{"peerURLs":["http://127.0.0.1:2"]}"#)
         }
+        Method::LeaseRevokeEmpty => (ADMINISTRATORS, "", r#"{"ID":99}"#),
         Method::MemberReplace => (ADMINISTRATORS, "", r#"{"ID":1}"#),
         // They take a password or a certificate, and no token.
         Method::StandbyStatus
