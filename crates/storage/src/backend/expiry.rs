@@ -10,7 +10,6 @@ use std::sync::{Arc, Weak};
 use arc_swap::ArcSwapOption;
 
 use super::Home;
-use super::engine::Engine;
 use super::reader::View;
 use crate::fault::Fault;
 
@@ -52,10 +51,10 @@ impl OldViews {
         self.0.push(Arc::downgrade(replaced));
     }
 
-    /// Ends the views that keep more space than the disk has left. `current` is the file in use.
-    pub(super) fn expire(&self, current: &Arc<Engine>, home: &Home) {
+    /// Ends the views that keep more space than the disk has left.
+    pub(super) fn expire(&self, home: &Home) {
         for handle in self.0.iter().filter_map(Weak::upgrade) {
-            let kept = handle.with(|view| Ok(view.kept_bytes(current))).unwrap_or(0);
+            let kept = handle.with(|view| Ok(view.kept_bytes())).unwrap_or(0);
             if kept > KEPT_BYTES_MIN
                 && let Ok(available) = home.disk.available_bytes(&home.path)
                 && kept > available

@@ -507,6 +507,6 @@ impl Backend {
         old_views.push(&before.handle);
         // Closing the old engine writes to its file, so it must not happen under the readers' lock.
         drop(before);
-        old_views.expire(&self.engine(), &self.shared.home);
+        old_views.expire(&self.shared.home);
     }
 }

@@ -60,12 +60,10 @@ impl View {
         &self.engine
     }
 
-    /// Returns at most how much disk space would be free for reuse without this view.
-    pub(super) fn kept_bytes(&self, current: &Arc<Engine>) -> u64 {
-        let file = self.engine.file();
-        // A defragmentation may have replaced the file.
-        let is_replaced = !Arc::ptr_eq(&self.engine, current);
-        if is_replaced { file.len() } else { file.written_bytes() - self.written_bytes }
+    /// Returns at most by how much the file has grown because of this view. A file that a
+    /// defragmentation has replaced grows no more.
+    pub(super) fn kept_bytes(&self) -> u64 {
+        self.engine.file().written_bytes() - self.written_bytes
     }
 
     /// Returns what a [`super::walk::Walk`] reads.

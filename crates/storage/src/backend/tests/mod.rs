@@ -390,6 +390,20 @@ fn a_view_expires_when_it_keeps_more_space_than_the_disk_has_left() {
 }
 
 #[test]
+fn a_view_outlasts_a_defragmentation_on_a_tight_disk() {
+    let disk = MemDisk::new().with_available_bytes(30 << 20);
+    let options = Options { training_bytes: 0, ..Options::default() };
+    let backend = Backend::open(Arc::new(disk), path(), TABLES, options).unwrap();
+    for number in 0..40_u8 {
+        commit(&backend, vec![(KEY, put(vec![number], vec![7; (1 << 20) - 4096]))]);
+    }
+    let old = backend.reader().unwrap();
+    while !backend.defragment_step().unwrap() {}
+    commit(&backend, vec![(KEY, put("a", "later"))]);
+    assert_eq!(old.range(KEY, ..).map(Result::unwrap).count(), 40);
+}
+
+#[test]
 fn a_commit_in_parts_has_no_effect_if_a_later_part_fails() {
     let disk = MemDisk::new();
     let backend = open(disk.clone()).unwrap();
