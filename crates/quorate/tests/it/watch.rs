@@ -8,6 +8,8 @@ use lab::testing::server::Setup;
 use lab::testing::watch::open_watch;
 use proto::etcdserverpb::{CompactionRequest, WatchCreateRequest, WatchResponse};
 use tempfile::TempDir;
+use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader};
+use tokio::net::TcpStream;
 
 /// Keys that are written again and again.
 const KEYS: usize = 50;
@@ -166,4 +168,33 @@ async fn a_watch_resumes_after_a_crash_without_loss() {
         seen.take(&in_time("events", watch.message()).await.expect("open").expect("open"));
     }
     assert_eq!(seen.numbers, (0..written).collect::<Vec<_>>());
+}
+
+/// Python's etcd3gw parses each chunk by itself.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_gateway_sends_each_response_as_one_chunk() {
+    let server = Setup::new().start();
+    let client = Client::connect(&server).await;
+    for _ in 0..3 {
+        client.put("k", vec![b'v'; 1 << 20]).await.expect("acknowledged");
+    }
+    let body = r#"{"create_request":{"key":"aw==","start_revision":1}}"#;
+    let head = format!("POST /v3/watch HTTP/1.1\r\nHost: a\r\nContent-Length: {}", body.len());
+    let mut socket = TcpStream::connect(server.address()).await.expect("it listens");
+    socket.write_all(format!("{head}\r\n\r\n{body}").as_bytes()).await.expect("open");
+    let mut socket = BufReader::new(socket);
+    let mut read_line = async || {
+        let mut line = String::new();
+        in_time("a line", socket.read_line(&mut line)).await.expect("open");
+        line
+    };
+    while read_line().await != "\r\n" {}
+    let mut events = 0;
+    while events < 3 {
+        let len = usize::from_str_radix(read_line().await.trim_end(), 16).expect("a chunk");
+        let line = read_line().await;
+        assert_eq!((line.len(), &*read_line().await), (len, "\r\n"));
+        let response: serde_json::Value = serde_json::from_str(&line).expect("a document");
+        events += response["result"]["events"].as_array().map_or(0, Vec::len);
+    }
 }

@@ -23,6 +23,7 @@ use rpc::api::method::{Kind, Method};
 use rpc::api::payload::{FRAME_LEN, PIECE_BYTES, Payload};
 use rpc::api::status::{Code, Status};
 use rpc::api::streams::{Disconnected, RequestStream, ResponseStream};
+use rpc::budget::{Budget, FREE_BYTES};
 use tokio::sync::{mpsc, oneshot};
 
 use super::boundary::Boundary;
@@ -35,6 +36,8 @@ const GRPC_CONTENT_TYPE: HeaderName = HeaderName::from_static("grpc-metadata-con
 const LINES_AHEAD_MAX: usize = 4;
 /// Longer documents are decoded on another thread, because that takes some milliseconds.
 const SHORT_JSON_BYTES_MAX: usize = 64 << 10;
+/// Reserved for each byte of events while their line is made: base64, and the names of fields.
+const JSON_BYTES_PER_BYTE: usize = 3;
 
 /// Returns the method for a path without its `/v3` prefix.
 fn route(path: &str) -> Option<Method> {
@@ -281,7 +284,9 @@ async fn streaming(
     };
     let (sender, receiver) = mpsc::channel(LINES_AHEAD_MAX);
     let (begun, has_begun) = oneshot::channel();
-    let mut out = Lines { serving: Rc::clone(&serving), method, shape, sender, begun: Some(begun) };
+    let budget = connection(head).client().responses().clone();
+    let begun = Some(begun);
+    let mut out = Lines { serving: Rc::clone(&serving), method, shape, budget, sender, begun };
     tokio::task::spawn_local(async move {
         let call = async || match requests {
             Requests::One(message) => {
@@ -334,6 +339,7 @@ struct Lines {
     serving: Rc<Serving>,
     method: Method,
     shape: Shape,
+    budget: Budget,
     sender: mpsc::Sender<Result<Bytes, Aborted>>,
     /// Receives the first result of the call: a message or an error.
     begun: Option<oneshot::Sender<Result<(), Status>>>,
@@ -361,6 +367,14 @@ impl ResponseStream for Lines {
     async fn send(&mut self, payload: Payload) -> Result<(), Disconnected> {
         self.begin(Ok(()));
         self.serving.grpc_metrics().sent(self.method, payload.message_len());
+        // Python's etcd3gw parses each HTTP chunk of a watch as a document, and etcd sends one
+        // chunk per line. Only a line that could never be reserved is sent in pieces.
+        let room = payload.message_len().saturating_mul(JSON_BYTES_PER_BYTE);
+        let is_one_chunk = self.method == Method::Watch && room <= self.budget.share_max();
+        let mut held = None;
+        if is_one_chunk && payload.message_len() > FREE_BYTES {
+            held = self.budget.reserve(room).await;
+        }
         let (mut text, mut piece) = (Text::new(&self.shape, payload), "{\"result\":".to_owned());
         while !text.has_ended() {
             let Ok(next) = text.next_piece().await else {
@@ -371,8 +385,14 @@ impl ResponseStream for Lines {
             piece = if piece.is_empty() { next } else { piece + &next };
             if text.has_ended() {
                 piece.push_str("}\n");
+            } else if is_one_chunk {
+                continue;
             }
-            let piece = std::mem::take(&mut piece).into();
+            let mut piece = Bytes::from(std::mem::take(&mut piece));
+            if let Some(mut held) = held.take() {
+                held.shrink_to(piece.len());
+                piece = held.tie(piece);
+            }
             self.sender.send(Ok(piece)).await.map_err(|_closed| Disconnected)?;
         }
         Ok(())
