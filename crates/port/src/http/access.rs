@@ -2,6 +2,7 @@
 
 use std::net::IpAddr;
 
+use http::Method;
 use http::header::{
     ACCEPT_LANGUAGE, ACCESS_CONTROL_ALLOW_HEADERS, ACCESS_CONTROL_ALLOW_METHODS,
     ACCESS_CONTROL_ALLOW_ORIGIN, HOST, HeaderMap, HeaderName, HeaderValue, ORIGIN,
@@ -44,11 +45,7 @@ pub fn check_page(head: &Parts, options: &HttpOptions) -> Result<(), &'static st
     let headers = &head.headers;
     let is_own_host = options.tls || is_own_name(without_port(text(headers, HOST)), options);
     if !is_from_page(headers) {
-        return if is_own_host || !is_plain_browser_get(headers) {
-            Ok(())
-        } else {
-            Err(FOREIGN_HOST)
-        };
+        return if is_own_host || !is_plain_browser_get(head) { Ok(()) } else { Err(FOREIGN_HOST) };
     }
     let is_admitted = listed.contains(text(headers, ORIGIN))
         || (is_own_host && is_same_origin(headers))
@@ -66,8 +63,11 @@ fn is_own_name(host: &str, options: &HttpOptions) -> bool {
 
 /// A page sends no `Origin` with a GET for its own host. But it can neither remove the first of these headers, nor add the
 /// second, which browsers send only over TLS or to loopback names. The `fetch` of Node.js has both.
-fn is_plain_browser_get(headers: &HeaderMap) -> bool {
-    headers.contains_key(ACCEPT_LANGUAGE) && !headers.contains_key("sec-fetch-mode")
+/// That of Deno has only the first, and passes with the POST of the gateway.
+fn is_plain_browser_get(head: &Parts) -> bool {
+    matches!(head.method, Method::GET | Method::HEAD)
+        && head.headers.contains_key(ACCEPT_LANGUAGE)
+        && !head.headers.contains_key("sec-fetch-mode")
 }
 
 /// Python's libraries send the address that they call as the `Origin`, and behind a reverse proxy that is no name of the
@@ -142,7 +142,8 @@ mod tests {
     fn passes(origins: &[&str], lines: &str) -> bool {
         let mut request = http::Request::builder();
         for (name, value) in lines.split("; ").filter_map(|line| line.split_once(": ")) {
-            request = request.header(name, value);
+            request =
+                if name == "method" { request.method(value) } else { request.header(name, value) };
         }
         let options = HttpOptions {
             origins: AllowList::Only(origins.iter().map(ToString::to_string).collect()),
@@ -158,6 +159,7 @@ mod tests {
         for lines in [
             "host: tunnel.example",
             "host: tunnel.example; accept-language: *; sec-fetch-mode: cors",
+            "method: POST; host: tunnel.example; accept-language: *",
             "host: localhost:2379; accept-language: en",
             "host: [::1]:2379; origin: http://[::1]:2379",
             "host: M1.example:2379; origin: http://M1.example:2379",
@@ -169,6 +171,7 @@ mod tests {
             "host: localhost:2379; origin: http://localhost:8080",
             "host: localhost:2379; origin: null",
             "host: rebound.example; origin: http://rebound.example",
+            "method: POST; host: rebound.example; origin: null; accept-language: en",
             "host: rebound.example; accept-language: en",
             &format!("host: localhost; origin: http://a; user-agent: Mozilla/5.0; {SOCKET}"),
         ] {
