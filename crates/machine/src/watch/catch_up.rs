@@ -257,7 +257,7 @@ impl Hub {
 
     /// Cancels a watcher whose next revisions are compacted. Its id stays in use until the client
     /// cancels it.
-    fn cancel_compacted(&mut self, slot: u32, compacted: i64) {
+    pub(super) fn cancel_compacted(&mut self, slot: u32, compacted: i64) {
         let watcher = &mut self.watchers[slot as usize];
         watcher.state = State::Compacted;
         self.pins.lagging.remove(&slot);

@@ -150,6 +150,20 @@ pub struct Hub {
     pub(super) stats: Stats,
 }
 
+/// Returns whether a watcher has its start revision from a history that this store does not have.
+///
+/// A forced start raises the revision from 500 to 9,000,000,500, and a client watches from there.
+/// The operator then restores a snapshot of revision 400. The client would wait for years, and
+/// miss every change. So the client is told of a compaction, and lists again.
+///
+/// No store reaches the highest revisions. Watchers that want no events start there: etcd's
+/// `grpc-proxy` takes the end of such a watcher for the loss of the leader.
+fn is_of_lost_history(start: i64, current: i64) -> bool {
+    const AHEAD_MAX: i64 = 100_000_000;
+    const UNREACHABLE: i64 = 1 << 52;
+    (current.saturating_add(AHEAD_MAX + 1)..UNREACHABLE).contains(&start)
+}
+
 impl Hub {
     /// Makes a hub without streams. The first batch to publish begins with revision `current` + 1.
     pub fn new(options: Options, current: i64) -> Self {
@@ -208,8 +222,15 @@ impl Hub {
         let current = history.current();
         match self.try_create(stream, request, current) {
             Ok(watch_id) => {
-                self.pin_created(self.streams[stream.0 as usize].watchers[&watch_id], history);
-                self.push(stream, watch_id, current, Body::Created);
+                let slot = self.streams[stream.0 as usize].watchers[&watch_id];
+                if is_of_lost_history(request.start_revision, current) {
+                    self.push(stream, watch_id, current, Body::Created);
+                    self.cancel_compacted(slot, current);
+                } else {
+                    self.settle(slot);
+                    self.pin_created(slot, history);
+                    self.push(stream, watch_id, current, Body::Created);
+                }
                 Some(watch_id)
             }
             Err(refused) => {
@@ -431,7 +452,6 @@ impl Hub {
         });
         self.stats.watchers += 1;
         self.stats.slow_watchers += 1;
-        self.settle(watcher);
         Ok(id)
     }
 
