@@ -1,13 +1,12 @@
 //! The settings that the Inspect service reports.
 
 use std::collections::BTreeSet;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use client::tls::read_certificates;
 use client::x509::{Certificate, Revoked};
 use port::config::AllowList;
-use port::tls::read_revocations;
+use port::tls::{certificates_in_force, read_revocations};
 use proto::quoratepb::{CertificateFile, InfoResponse, RevocationList};
 use service::Inspection;
 
@@ -35,12 +34,12 @@ pub(crate) fn new(config: &Config) -> Inspection {
         backup_interval_ms: config.backup.as_ref().map_or(0, |backup| millis(backup.interval)),
         ..InfoResponse::default()
     };
-    let expiries = expiries(config);
+    let certificates = CertificateFiles::of(config);
     let client_list = config.tls.client.crl_file.clone();
     let peer_list = config.tls.peer.crl_file.clone();
-    // The files are read each time, because they are replaced without a restart.
+    // Asked each time, because the files are replaced without a restart.
     Inspection::new(move || InfoResponse {
-        certificates: expiries(),
+        certificates: certificates.expiries(),
         revocation_lists: vec![
             revocation_list("client", client_list.as_deref()),
             revocation_list("peer", peer_list.as_deref()),
@@ -49,18 +48,30 @@ pub(crate) fn new(config: &Config) -> Inspection {
     })
 }
 
-/// Returns a function that reads when each file of certificates expires.
-pub(crate) fn expiries(config: &Config) -> impl Fn() -> Vec<CertificateFile> + Send + Sync + use<> {
-    let files = [&config.tls.client, &config.tls.peer].into_iter().flat_map(|tls| {
-        [
-            (&tls.cert_file, &None),
-            (&tls.client_cert_file, &None),
-            (&tls.trusted_ca_file, &tls.cert_file),
-        ]
-    });
-    let files: BTreeSet<_> =
-        files.filter_map(|(path, own)| Some((path.clone()?, own.clone()))).collect();
-    move || files.iter().filter_map(|(path, own)| expiry(path, own.as_deref())).collect()
+/// The member's files of certificates. A file of CAs comes with that of the member's own chain.
+#[derive(Debug)]
+pub(crate) struct CertificateFiles(BTreeSet<(PathBuf, Option<PathBuf>)>);
+
+impl CertificateFiles {
+    pub(crate) fn of(config: &Config) -> Self {
+        let files = [&config.tls.client, &config.tls.peer].into_iter().flat_map(|tls| {
+            [
+                (&tls.cert_file, &None),
+                (&tls.client_cert_file, &None),
+                (&tls.trusted_ca_file, &tls.cert_file),
+            ]
+        });
+        Self(files.filter_map(|(path, own)| Some((path.clone()?, own.clone()))).collect())
+    }
+
+    /// Returns when the certificates in force expire, once for each file. Reads no file.
+    pub(crate) fn expiries(&self) -> Vec<CertificateFile> {
+        let found = self.0.iter().filter_map(|(path, own)| expiry(path, own.as_deref()));
+        let mut files: Vec<_> = found.collect();
+        files.sort_by(|a, b| (&a.path, a.expires_ms).cmp(&(&b.path, b.expires_ms)));
+        files.dedup_by(|later, first| later.path == first.path);
+        files
+    }
 }
 
 fn revocation_list(port: &str, path: Option<&Path>) -> RevocationList {
@@ -79,13 +90,13 @@ fn revocation_list(port: &str, path: Option<&Path>) -> RevocationList {
 /// Returns the earliest expiry in a chain. For a bundle of CAs, returns the latest among those that have signed the member's
 /// `own` chain, or among all if none has.
 fn expiry(path: &Path, own: Option<&Path>) -> Option<CertificateFile> {
-    let files = [Some(path), own].map(|path| read_certificates(path?).ok());
+    let files = [Some(path), own].map(|path| path.map(certificates_in_force));
     let [certificates, chain] = files.each_ref().map(|file| {
         file.iter().flatten().filter_map(|der| Certificate::parse(der).ok()).collect::<Vec<_>>()
     });
     let ends = certificates
         .iter()
-        .map(|it| (chain.iter().any(|own| own.check_signature(it).is_ok()), it.not_after()));
+        .map(|it| (chain.iter().any(|own| own.is_issued_by(it)), it.not_after()));
     let (_, end) = if own.is_some() { ends.max() } else { ends.min() }?;
     Some(CertificateFile { path: path.display().to_string(), expires_ms: end * 1000 })
 }

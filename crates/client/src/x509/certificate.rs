@@ -163,8 +163,13 @@ impl<'a> Certificate<'a> {
     }
 
     /// Verifies that the key of `issuer` has signed this certificate.
-    pub fn check_signature(&self, issuer: &Self) -> Result<(), Reason> {
+    pub(super) fn check_signature(&self, issuer: &Self) -> Result<(), Reason> {
         issuer.key.verify(self.scheme.ok_or(Reason::Algorithm)?, self.signed, self.signature)
+    }
+
+    /// Returns whether `issuer` has issued this certificate. Cheap for one of another name.
+    pub fn is_issued_by(&self, issuer: &Self) -> bool {
+        self.issuer == issuer.subject && self.check_signature(issuer).is_ok()
     }
 
     /// Returns the refusal of this certificate as the first of a chain.

@@ -40,6 +40,11 @@ impl Roots {
         self.by_subject.is_empty()
     }
 
+    /// Returns the trusted certificates, as DER.
+    pub fn certificates(&self) -> impl Iterator<Item = &[u8]> {
+        self.by_subject.values().flatten().map(Vec::as_slice)
+    }
+
     /// Returns the distinct subjects, as DER.
     pub(crate) fn subjects(&self) -> impl Iterator<Item = &[u8]> {
         self.by_subject.keys().map(Vec::as_slice)

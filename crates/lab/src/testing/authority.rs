@@ -108,9 +108,14 @@ impl Authority {
     pub fn sign_member(&self, name: &str, hosts: &[&str], serial: u64) -> Pair {
         let both = vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
         let pair = self.signed(name, hosts, both, serial);
+        self.write_pair(name, &pair);
+        pair
+    }
+
+    /// Writes `NAME.pem` and `NAME.key`.
+    pub fn write_pair(&self, name: &str, pair: &Pair) {
         self.write(&format!("{name}.pem"), &pair.certificate.pem());
         self.write(&format!("{name}.key"), &pair.key.serialize_pem());
-        pair
     }
 
     /// Writes a revocation list.
@@ -137,8 +142,7 @@ impl Authority {
     /// A member with TLS and, if `mutual`, client certificates.
     pub fn setup(&self, mutual: bool) -> Setup {
         let pair = self.sign("server", ExtendedKeyUsagePurpose::ServerAuth);
-        self.write("server.pem", &pair.certificate.pem());
-        self.write("server.key", &pair.key.serialize_pem());
+        self.write_pair("server", &pair);
         let setup = Setup::new()
             .client_url(format!("https://127.0.0.1:{}", free_port()))
             .flag(format!("--cert-file={}", self.path("server.pem").display()))

@@ -17,7 +17,7 @@ use tracing::info;
 
 use super::content::{CHECK_WAIT, Content, Reading};
 use super::open::OpenConnections;
-use super::{Error, Pair, read_revocations};
+use super::{Error, Pair, in_force, read_revocations};
 use crate::config::TlsInfo;
 
 /// Time between two checks of the files, and of the certificates of open connections.
@@ -101,15 +101,23 @@ impl<T: Send + Sync + 'static> Configured<T> {
         let pair = pair.map(|(cert, key)| {
             let (cert, key, provider) = (cert.to_owned(), key.to_owned(), Arc::clone(provider));
             let paths = vec![cert.clone(), key.clone()];
-            Content::new(paths, move |_| Ok(read_pair(&cert, &key, &provider)?.into()))
+            Content::new(paths, move |_| {
+                let pair = read_pair(&cert, &key, &provider)?;
+                in_force::record(&cert, pair.cert.iter().map(AsRef::as_ref));
+                Ok(pair.into())
+            })
         });
         let roots = info.trusted_ca_file.clone().map(|path| {
             info!(trusted_ca_file = %path.display(), "Loading cert pool");
             // etcd starts with a file that is cut off. Later, such a file would lock out the clients
             // of each CA after the cut.
-            Content::new(vec![path.clone()], move |reading| match reading {
-                Reading::First => read_roots(&path),
-                Reading::Again => read_whole_roots(&path),
+            Content::new(vec![path.clone()], move |reading| {
+                let roots = match reading {
+                    Reading::First => read_roots(&path),
+                    Reading::Again => read_whole_roots(&path),
+                }?;
+                in_force::record(&path, roots.certificates());
+                Ok(roots)
             })
         });
         let revoked = info.crl_file.clone();

@@ -96,6 +96,29 @@ async fn a_file_is_read_again_after_a_failure_without_any_handshake() {
     server.wait_for_line("certificate serial 07 revoked");
 }
 
+#[test]
+fn doctor_has_the_date_of_the_certificate_in_use() {
+    let authority = Authority::new();
+    let setup = authority.setup(false);
+    let [short, long] =
+        [1, 100].map(|days| authority.sign_for("m", Duration::from_hours(24 * days)));
+    authority.write_pair("server", &short);
+    authority.write_pair("new", &long);
+    let install = |kind| {
+        let [new, old] = ["new", "server"].map(|name| authority.path(&format!("{name}.{kind}")));
+        fs::rename(new, old).expect("it is there");
+    };
+    let server = setup.start();
+    let ctl = Ctl::at(server.url()).with("--insecure-skip-tls-verify");
+    let is_reported = || ctl.start("doctor").wait().out.contains("server.pem expires within");
+    install("pem");
+    server.wait_for_line("stays in force");
+    assert!(is_reported());
+    install("key");
+    server.wait_for_line("\"using changed TLS files");
+    assert!(!is_reported());
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn both_sides_name_the_cause_of_a_failed_handshake() {
     let (authority, other) = (Authority::new(), Authority::new());

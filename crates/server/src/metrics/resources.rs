@@ -11,14 +11,13 @@ use parking_lot::Mutex;
 use port::metrics::family::{Family, families, labels};
 use port::system::connections::Connections;
 use process::memory;
-use proto::quoratepb::CertificateFile;
 use storage::Disk as _;
 use storage::os::OsDisk;
 
 use crate::config::{Config, Memory};
+use crate::inspection::CertificateFiles;
 
 const SPACE_INTERVAL: Duration = Duration::from_secs(2);
-const CERTIFICATES_INTERVAL: Duration = Duration::from_secs(30);
 /// An older measurement is shown as NaN, so that a hung file system does not look as if it had room.
 const SPACE_AGE_MAX: Duration = Duration::from_secs(6);
 
@@ -33,7 +32,7 @@ pub struct Resources {
     first_memory_limit: usize,
     /// By the label `directory`.
     spaces: Vec<(&'static str, Arc<Space>)>,
-    certificates: Arc<Mutex<Vec<CertificateFile>>>,
+    certificates: CertificateFiles,
 }
 
 impl Resources {
@@ -44,11 +43,7 @@ impl Resources {
             spaces.push(("wal", watch_space(wal.clone())?));
         }
         let connections = Connections::of_clients(serving_threads, limit_bytes);
-        let expiries = crate::inspection::expiries(config);
-        let certificates = match expiries() {
-            none if none.is_empty() => Arc::default(),
-            first => watch("certificates", CERTIFICATES_INTERVAL, first, expiries)?,
-        };
+        let certificates = CertificateFiles::of(config);
         Ok(Self { connections, first_memory_limit: limit_bytes, spaces, certificates })
     }
 
@@ -62,13 +57,13 @@ impl Resources {
         });
         let (open, open_max) = self.connections.usage();
         let memory_limit = memory::current_limit().unwrap_or(self.first_memory_limit);
-        let certificates = self.certificates.lock();
+        let certificates = self.certificates.expiries();
         let expiries = certificates
             .iter()
             .map(|file| (labels(&[("file", &file.path)]), file.expires_ms as f64 / 1000.0));
         families! {
             gauges "quorate_certificate_expiry_timestamp_seconds" = expiries,
-                "When the certificate or CA in a file expires.";
+                "When the certificate or CA in a file expires, as the member last accepted the file.";
             gauge "quorate_memory_used_bytes" = memory::anonymous_bytes() as f64,
                 "Resident anonymous memory, which the memory limit counts.";
             gauge "quorate_memory_limit_bytes" = memory_limit as f64,
@@ -85,24 +80,15 @@ impl Resources {
     }
 }
 
+/// Measures on a thread of its own until the result is dropped, because a scrape must not wait for a hung file system.
 fn watch_space(directory: PathBuf) -> io::Result<Arc<Space>> {
     let measure =
         move || OsDisk.available_bytes(&directory).ok().map(|bytes| (Instant::now(), bytes));
-    watch("disk-space", SPACE_INTERVAL, measure(), measure)
-}
-
-/// Measures on a thread of its own until the result is dropped, because a scrape must not wait for a hung file system.
-fn watch<T: Send + 'static>(
-    name: &str,
-    interval: Duration,
-    first: T,
-    measure: impl Fn() -> T + Send + 'static,
-) -> io::Result<Arc<Mutex<T>>> {
-    let result = Arc::new(Mutex::new(first));
+    let result = Arc::new(Mutex::new(measure()));
     let shared = Arc::downgrade(&result);
-    std::thread::Builder::new().name(name.to_owned()).spawn(move || {
+    std::thread::Builder::new().name("disk-space".to_owned()).spawn(move || {
         while let Some(result) = shared.upgrade() {
-            std::thread::sleep(interval);
+            std::thread::sleep(SPACE_INTERVAL);
             let measured = measure();
             *result.lock() = measured;
         }

@@ -103,7 +103,7 @@ impl Record {
                 // A copy of a CA may be from before its lifetime was extended.
                 if self.entry(certificate.serial()).is_some()
                     || bundle.iter().any(|ca| public_key_info(ca) == public_key_info(&der))
-                    || !cas.iter().any(|ca| certificate.check_signature(ca).is_ok())
+                    || !cas.iter().any(|ca| certificate.is_issued_by(ca))
                 {
                     continue;
                 }
