@@ -121,8 +121,8 @@ pub struct Context {
 impl Context {
     /// Combines the options of `invocation` with the environment. May ask for a password.
     pub fn new(invocation: &Invocation) -> Result<Self, Failure> {
-        crate::offer::remember(&invocation.values);
         let values = with_environment(invocation)?;
+        crate::offer::remember(&invocation.values, &values);
         log::start(values.bool(&DEBUG));
         if values.bool(&DEBUG) {
             show_all(invocation, &values)?;
@@ -152,7 +152,7 @@ fn with_environment(invocation: &Invocation) -> Result<Values, Failure> {
         if name == "ETCDCTL_API" && value == "3" {
             continue;
         }
-        let flag = flags.iter().find(|flag| variable(flag) == *name);
+        let flag = flags.iter().find(|flag| variable(flag.name) == *name);
         match flag {
             Some(flag) if invocation.values.is_set(flag.name) => {
                 log::fatal(
@@ -179,8 +179,9 @@ fn with_environment(invocation: &Invocation) -> Result<Values, Failure> {
     Ok(values)
 }
 
-fn variable(flag: &Flag) -> String {
-    format!("{PREFIX}{}", flag.name.to_uppercase().replace('-', "_"))
+/// Returns the environment variable of an option.
+pub(crate) fn variable(option: &str) -> String {
+    format!("{PREFIX}{}", option.to_uppercase().replace('-', "_"))
 }
 
 fn show_all(invocation: &Invocation, values: &Values) -> Result<(), Failure> {
@@ -190,7 +191,7 @@ fn show_all(invocation: &Invocation, values: &Values) -> Result<(), Failure> {
         let value = values.text(flag);
         let shown =
             if flag.kind == Kind::Strings { format!("[{value}]") } else { value.to_owned() };
-        complain(&format!("{}={shown}\n", variable(flag)))?;
+        complain(&format!("{}={shown}\n", variable(flag.name)))?;
     }
     Ok(())
 }

@@ -248,6 +248,23 @@ fn a_checkout_publishes_no_personal_or_ignored_files() {
 }
 
 #[test]
+fn an_offered_command_reaches_the_cluster_of_its_dry_run() {
+    let (staging, production) = (Setup::new().start(), Setup::new().start());
+    let folder = tempfile::tempdir().unwrap();
+    symlink(binary(), folder.path().join("quorate")).unwrap();
+    let script = format!(
+        r#"export ETCDCTL_ENDPOINTS={}; echo '{{"k": 1}}' >keys.json
+           ETCDCTL_ENDPOINTS={} quorate ctl import /a/ keys.json >dry 2>&1
+           eval "$(grep 'quorate ctl import' dry)""#,
+        production.url(),
+        staging.url()
+    );
+    shell(folder.path(), &script);
+    assert_eq!(Ctl::at(staging.url()).keys(), ["/a/k"]);
+    assert!(Ctl::at(production.url()).keys().is_empty());
+}
+
+#[test]
 fn an_export_in_a_checkout_is_read_whole() {
     let server = Setup::new().start();
     let folder = tempfile::tempdir().unwrap();
