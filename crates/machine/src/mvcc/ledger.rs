@@ -16,7 +16,7 @@ use proto::quoratepb::PrefixUsage;
 
 use super::key_index::{End, KeyIndex};
 use crate::Revision;
-use crate::rules::{LimitTable, Limits, MATCHES_MAX, Pattern, Reached, Rule, Subject};
+use crate::rules::{LimitTable, Limits, Pattern, Reached, Rule, Subject};
 
 /// Rules and usage. They share the lock of the key index, with which they change.
 #[derive(Debug, Default)]
@@ -183,7 +183,6 @@ impl Ledger {
                 (&self.tallies[position].counters, self.table.limits_of(prefix));
             let reached = match counters.get(prefix) {
                 Some(counter) => limits.reached(counter.bytes, counter.keys),
-                None if counters.len() >= MATCHES_MAX => Some(Reached::Matches),
                 None => limits.reached(0, 0),
             };
             if let Some(reached) = reached.filter(|_| full.is_none())

@@ -25,7 +25,8 @@ pub const SUSPENSION_PREFIX: &[u8] = b"\0quorate/suspended/";
 
 /// The most rules with limits.
 pub const RULES_MAX: usize = 10_000;
-/// The most prefixes for one pattern. Each prefix takes about 150 bytes of memory.
+/// The most prefixes that the pattern of a new rule may match. Each takes about 150 bytes of
+/// memory. Members refuse no further ones, or one tenant's folders would stop those of all others.
 pub const MATCHES_MAX: usize = 100_000;
 
 /// From this part of a limit of bytes on, a prefix gets no new keys. The rest is left for updates,
@@ -114,8 +115,6 @@ pub enum Reached {
     BytesForCreations(u64),
     /// This limit of keys refuses new keys.
     Keys(u64),
-    /// The pattern has [`MATCHES_MAX`] other prefixes.
-    Matches,
 }
 
 impl Reached {

@@ -4,7 +4,7 @@
 //! member can exceed a limit by the requests that it has in flight.
 
 use bytes::Bytes;
-use machine::rules::{self, Limits, MATCHES_MAX, RULES_MAX, Reached, Subject};
+use machine::rules::{self, Limits, RULES_MAX, Reached, Subject};
 use machine::{Access, FullPrefix};
 use proto::etcdserverpb::{DeleteRangeRequest, InternalRaftRequest, PutRequest};
 use proto::etcdserverpb::{TxnRequest, request_op};
@@ -79,7 +79,6 @@ fn refusal(FullPrefix { prefix, reached }: &FullPrefix) -> Status {
                 "has reached 80% of its limit of {limit} bytes, with history, and takes no new keys"
             )
         }
-        Reached::Matches => format!("is new, and its rule already covers {MATCHES_MAX} prefixes"),
     };
     let prefix = text::escape::quoted(&text::escape::encode(prefix));
     Status::new(Code::ResourceExhausted, format!("{}{prefix} {what}", errors::FULL_PREFIX))

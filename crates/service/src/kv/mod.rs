@@ -27,7 +27,7 @@ use crate::requests::{log_request, op, request_of};
 use crate::response::encode::{self, Encode as _};
 use crate::slow_log::{self, Content, SlowApply};
 use crate::write::{
-    Entry, as_applied, check_space, has_members_before_3_7, is_before_3_7, propose,
+    Entry, as_applied, check_quota, check_space, has_members_before_3_7, is_before_3_7, propose,
 };
 
 #[cfg(feature = "planted-faults")]
@@ -213,7 +213,13 @@ pub(crate) async fn put(
     permit: &Permit<'_>,
     request: PutRequest,
 ) -> Result<Payload, Status> {
-    check_space(context, Some(permit), quota::put_cost(&request)).await?;
+    let cost = quota::put_cost(&request);
+    // A suspension is what ends a shortage of memory that a tenant causes.
+    if request.key.starts_with(machine::rules::SUSPENSION_PREFIX) {
+        Box::pin(check_quota(context, Some(permit), cost)).await?;
+    } else {
+        check_space(context, Some(permit), cost).await?;
+    }
     validate::put(&request)?;
     propose_call(context, permit, log_request!(put, request)).await
 }

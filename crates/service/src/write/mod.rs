@@ -7,4 +7,4 @@ mod space;
 pub(crate) use propose::{
     Entry, NoOutcome, as_applied, has_members_before_3_7, is_before_3_7, propose,
 };
-pub(crate) use space::{check_space, clear_alarm, is_full, raise_alarm};
+pub(crate) use space::{check_quota, check_space, clear_alarm, is_full, raise_alarm};

@@ -21,6 +21,15 @@ pub(crate) async fn check_space(
     if cost > 0 {
         context.check_memory(Level::Low)?;
     }
+    check_quota(context, permit, cost).await
+}
+
+/// The same without the check of memory.
+pub(crate) async fn check_quota(
+    context: &Context,
+    permit: Option<&Permit<'_>>,
+    cost: u64,
+) -> Result<(), Status> {
     if has_room(context, cost) {
         return Ok(());
     }
