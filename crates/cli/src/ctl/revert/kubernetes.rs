@@ -47,8 +47,15 @@ pub(super) fn is_of_namespace(pair: &KeyValue, namespace: &str) -> bool {
 /// a key may be a lock, whose deletion makes a second holder, and whose return blocks the next one.
 /// An API server also makes each `IPAddress` from its `Service`, and deletes one that comes first.
 pub(super) fn is_held(pair: &KeyValue) -> bool {
-    pair.lease != 0
-        || kind(&inflated(&pair.value)).is_some_and(|kind| kind == "Lease" || kind == "IPAddress")
+    if pair.lease != 0 {
+        return true;
+    }
+    if pair.value.starts_with(b"k8s:enc:") {
+        // Only the key tells the kind: `…/leases/NAMESPACE/NAME` or `…/ipaddresses/NAME`.
+        let mut parents = pair.key.rsplit(|byte| *byte == b'/').skip(1);
+        return parents.next() == Some(b"ipaddresses") || parents.next() == Some(b"leases");
+    }
+    kind(&inflated(&pair.value)).is_some_and(|kind| kind == "Lease" || kind == "IPAddress")
 }
 
 fn is_terminating_namespace(pair: &KeyValue) -> bool {
@@ -134,6 +141,19 @@ impl Objects {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn encrypted_locks_are_known_by_their_keys() {
+        for (key, expected) in [
+            ("/registry/leases/kube-system/kube-scheduler", true),
+            ("/registry/ipaddresses/10.0.0.1", true),
+            ("/registry/secrets/leases/a", false),
+        ] {
+            let pair =
+                KeyValue { key: key.into(), value: "k8s:enc:".into(), ..KeyValue::default() };
+            assert_eq!(is_held(&pair), expected, "{key}");
+        }
+    }
 
     #[test]
     fn a_namespace_is_not_confused_with_a_kind() {

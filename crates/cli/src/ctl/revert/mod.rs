@@ -270,6 +270,12 @@ fn keys(invocation: &Invocation) -> Result<RangeRequest, Failure> {
             ));
         }
     };
+    // As in `revert "$TENANT" --prefix --exact` with an unset variable.
+    if invocation.values.bool(&EXACT) && invocation.bytes(0).is_some_and(|key| key.is_empty()) {
+        return Err(Failure::bad_arguments(
+            "--exact with an empty key would reset the whole cluster; give a prefix, or restore a backup",
+        ));
+    }
     if prefix && invocation.values.bool(&EXACT) && ends_in_word(&key) {
         let (given, longer) = (quote(&key), quote(&[&key[..], b"2/"].concat()));
         return Err(Failure::bad_arguments(format!(

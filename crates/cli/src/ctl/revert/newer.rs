@@ -31,7 +31,7 @@ impl OldKeys {
 
 fn hash(pair: &KeyValue) -> u64 {
     let mut hasher = DefaultHasher::new();
-    pair.value.hash(&mut hasher);
+    (&pair.value, pair.lease).hash(&mut hasher);
     hasher.finish()
 }
 
@@ -60,14 +60,16 @@ impl Writer<'_> {
         Ok(())
     }
 
-    /// Compares all keys that no process holds with the old state, at one revision.
+    /// Compares the keys with the old state at one revision, except for those of processes.
     pub(super) async fn verify(&mut self, keys: &RangeRequest) -> Result<(), Error> {
         let mut left = self.old.0.clone();
         let mut pages = Pages::new(keys.clone());
         while let Some(page) = pages.next(&self.client()).await? {
             for now in page {
                 let old = left.remove(&now.key);
-                let is_spared = old == Some(None) || is_held(&now) || !self.covers(&now);
+                // An ordinary key that has got a lease since was not reset, and so differs.
+                let was_held = old.map_or_else(|| is_held(&now), |hash| hash.is_none());
+                let is_spared = was_held || !self.covers(&now);
                 if !is_spared && old != Some(Some(hash(&now))) {
                     self.report.add(Outcome::Unequal, &now.key);
                 }

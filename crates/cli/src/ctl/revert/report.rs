@@ -85,7 +85,7 @@ impl Report {
             0 if !self.has_old_keys => Err(Failure::new(ERROR, "found nothing to bring back")),
             0 if self.is_unequal() => Err(Failure::new(
                 ERROR,
-                "clients have changed keys meanwhile; stop them if that is not wanted, and repeat the command",
+                "clients have changed keys meanwhile, or hold them with a lease; stop them if that is not wanted, and repeat the command",
             )),
             0 => Ok(()),
             _ => Err(Failure::new(

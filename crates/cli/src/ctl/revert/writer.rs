@@ -192,7 +192,7 @@ impl<'a> Writer<'a> {
         }
     }
 
-    /// Fails if a limit of bytes would refuse the puts, which the deletions before them cannot
+    /// Fails if the quota or a limit of bytes would refuse the puts, which the deletions before them cannot
     /// change. Members check the puts of a transaction even if its comparison can never hold.
     async fn check_limits(&self, writes: &[Write]) -> Result<(), Error> {
         let never = |write: &Write| {
@@ -201,7 +201,7 @@ impl<'a> Writer<'a> {
         };
         let (compare, success) = writes.iter().map(never).unzip();
         match self.client().txn(TxnRequest { compare, success, failure: Vec::new() }).await {
-            Err(error) if error.to_string().contains(" bytes, with history") => Err(error),
+            Err(error) if is_out_of_space(&error) => Err(error),
             // The real writes report everything else.
             _ => Ok(()),
         }
@@ -223,6 +223,11 @@ impl<'a> Writer<'a> {
             Err(error) => Err(error),
         }
     }
+}
+
+fn is_out_of_space(error: &Error) -> bool {
+    let text = error.to_string();
+    text.contains(" bytes, with history") || text.contains("database space exceeded")
 }
 
 fn is_too_large(error: &Error) -> bool {

@@ -254,6 +254,9 @@ fn an_exact_revert_restores_a_prefix_from_each_source_and_spares_locks() {
     harm();
     assert!(ctl.ok(&format!("{revert} --overwrite --apply")).contains("\"/a/newer\""));
     ctl.fails("revert /a --prefix --to-revision 6 --exact --apply", "a neighbor");
+    let everything =
+        ctl.spawn(&["revert", "", "--prefix", "--to-revision=6", "--exact"], b"").wait();
+    assert_eq!(everything.code, Some(128));
     ctl.fails("revert /a/ --prefix --to-revision 1 --exact --apply", "nothing to bring back");
     harm();
     ctl.ok("prefix limit /a/ --bytes 100 --force");
@@ -276,6 +279,9 @@ fn an_exact_revert_restores_a_prefix_from_each_source_and_spares_locks() {
         let all = ctl.ok("get / --prefix").replace('\n', " ");
         assert_eq!(all, "/a/changed 1 /a/deleted 1 /a/kept 1 /a/lock 1 /b/other 2 ");
     }
+
+    ctl.ok(&format!("put /a/kept 1 --lease {lease}"));
+    ctl.fails(&format!("{revert} --exact --apply --snapshot {snapshot}"), "hold them with a lease");
 
     let export = format!("export /b/ --snapshot {snapshot}");
     assert_eq!(ctl.ok(&format!("{export} --rev 6")), "{\n  \"other\": \"1\"\n}\n");
