@@ -10,6 +10,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::time::Duration;
 
+use super::is_raised;
 use crate::format::names::Position;
 use crate::format::notes::{Note, Survivor};
 use crate::{BUMP_STEP, Catalog, Chain, ChainName, Error, HistoryId, Parent, Point};
@@ -190,6 +191,9 @@ fn join_survivors(groups: &mut Groups<'_>) {
         let Some(Parent { history, revision }) = child.parent.filter(|it| it.history != id) else {
             continue;
         };
+        if child.first().ancestry().is_some_and(|it| is_raised(revision, it.revision)) {
+            continue;
+        }
         let shared = Position { revision, index: child.shared_index() };
         let has_ended = |chain: &&Chain| {
             let is_replaced = child.replaces().any(|(random, batches)| {

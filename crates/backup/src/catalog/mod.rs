@@ -18,6 +18,12 @@ const LITTER: [&str; 4] = ["/.", "/Thumbs.db", "/desktop.ini", "/@eaDir"];
 /// Clients cannot have seen half as many revisions after the end of a backup.
 pub const BUMP_STEP: i64 = 1_000_000_000;
 
+/// Returns whether a forced start has skipped the revisions between two. The member then begins a
+/// history, as after a restore: within one history, the skipped revisions would be a gap.
+pub(crate) fn is_raised(from: i64, to: i64) -> bool {
+    to - from >= BUMP_STEP
+}
+
 /// The chains of a location.
 #[derive(Debug, Default)]
 pub struct Catalog {

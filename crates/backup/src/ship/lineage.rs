@@ -8,6 +8,7 @@ use machine::membership::Membership;
 
 use super::Source;
 use super::snapshot::View;
+use crate::catalog::is_raised;
 use crate::format::names::Position;
 use crate::format::notes::{Ancestry, Note, Survivor, address};
 use crate::{Catalog, Chain, Error, History, HistoryId, Parent};
@@ -123,7 +124,9 @@ impl Lineage {
         let mut place = self.at(branch, Some(parent), Replaces::Parent(left.id));
         // Format 1 names no index.
         place.ancestry.shared_index = shared.index.max(1);
-        if catalog.chains_of(left.id).all(|chain| chain.ends_by(shared)) {
+        if !is_raised(shared.revision, self.start.revision)
+            && catalog.chains_of(left.id).all(|chain| chain.ends_by(shared))
+        {
             place.continues = left.id;
         }
         place

@@ -186,3 +186,18 @@ fn delete_needs_apply() {
     utl.ok(&format!("{delete} --apply"));
     assert!(!machine.store.join(chain).exists());
 }
+
+#[test]
+fn the_revisions_that_a_forced_start_skips_are_no_gap() {
+    let machine = Machine::new();
+    let mut server = backed_up(&machine.setup());
+    let ctl = Ctl::at(server.url());
+    ctl.ok("put k before");
+    ctl.ok("member add lost --peer-urls=http://127.0.0.1:1");
+    stop(&mut server);
+    let server = backed_up(&machine.setup().flag("--force-new-cluster"));
+    server.wait_for_line("the revision is raised");
+    Ctl::tool("utl").ok(&format!("backup verify {}", machine.store.display()));
+    let revert = format!("revert k --to-revision 2 --backup-url {}", machine.store.display());
+    assert!(Ctl::at(server.url()).ok(&revert).contains("found 1 key unchanged"));
+}
