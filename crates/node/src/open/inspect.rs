@@ -149,11 +149,13 @@ impl Inspector<'_> {
             (Some(_), Err(_)) if !matches!(self.purpose, Purpose::Check) => Ok(None),
             (Some(newest), _) => self.read_log(&data_dir, newest).map(Some),
         });
-        // The log of a running member may end with a record that is being written.
-        if !self.findings.is_in_use {
+        // The log of a running member may end with a record that is being written. A check
+        // tells that from damage by reading again.
+        if !self.findings.is_in_use || matches!(self.purpose, Purpose::Check) {
+            use storage::Fault::{Denied, Locked};
             let faults = [database.as_ref().err(), log.as_ref().err()];
             let is_damage =
-                |it: &&Fault| !matches!(it, Fault::Storage(storage::Fault::Denied { .. }));
+                |it: &&Fault| !matches!(it, Fault::Storage(Denied { .. } | Locked { .. }));
             self.findings.damage =
                 faults.into_iter().flatten().filter(is_damage).cloned().collect();
         }

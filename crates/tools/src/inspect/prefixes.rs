@@ -1,6 +1,7 @@
 //! The usage of the prefixes that rules cover, and which members enforce the rules.
 
 use std::cell::Cell;
+use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
 use machine::rules::{Limits, Pattern, Reached};
@@ -41,12 +42,18 @@ pub struct Prefix {
 }
 
 impl Cluster {
-    /// Returns the usage at a member that has counted it, with the refusals of all members.
+    /// Returns the usage at the newest member that has counted it, with the refusals of all members.
     pub async fn prefixes(&self) -> Result<Prefixes, Problem> {
         let (mut answers, missing) = self.ask_all(async |it| it.inspect_prefixes().await).await?;
-        answers.sort_by_key(|(_, answer)| answer.is_counting);
-        let mut answers = answers.into_iter().map(|(_, answer)| answer);
         let survey = self.recent().await?;
+        // A member that is cut off or behind has old rules and an old usage.
+        answers.sort_by_key(|(name, answer)| {
+            let status = survey.up().find(|(it, _)| it.name() == *name).map(|(_, it)| &it.status);
+            let has_leader = status.is_some_and(|status| status.leader != 0);
+            let applied = status.map(|status| status.raft_applied_index);
+            (!has_leader, answer.is_counting, Reverse(applied))
+        });
+        let mut answers = answers.into_iter().map(|(_, answer)| answer);
         let mut notes: Vec<String> = not_enforcing(survey.up()).into_iter().collect();
         let Some(PrefixesResponse { mut prefixes, is_counting, suspended, .. }) = answers.next()
         else {

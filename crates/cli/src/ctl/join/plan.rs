@@ -94,7 +94,7 @@ impl Plan {
         };
         let others: Vec<_> = members.iter().filter(|it| Some(it.id) != own_id).collect();
         check_reachable(config, &others)?;
-        if role == Role::Promoting && !matches!(place, Place::Reserved(_)) {
+        if role != Role::Voter && !matches!(place, Place::Reserved(_)) {
             check_learners(config, &others)?;
         }
         let edited = settings.joining(&initial_cluster)?;

@@ -6,6 +6,7 @@ mod remedies;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::time::Duration;
 
 use identity::Files;
 use machine::membership::Member;
@@ -41,6 +42,8 @@ pub(super) const CHECK: Command = Command {
     run: Some(|invocation| Box::pin(run(invocation))),
     ..Command::NONE
 };
+
+const SECOND_READING_AFTER: Duration = Duration::from_secs(1);
 
 /// What a start would do.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -93,7 +96,11 @@ async fn run(invocation: Invocation) -> Result<(), Failure> {
     let text =
         if matches!(format, Format::Json) { format!("{}\n", report.json()) } else { report.text() };
     tools::session::print(&text)?;
-    if matches!(report.verdict, Verdict::Refused(_)) { Err(Failure::silent(ERROR)) } else { Ok(()) }
+    match report.verdict {
+        Verdict::Refused(_) => Err(Failure::silent(ERROR)),
+        Verdict::InUse if !report.findings.damage.is_empty() => Err(Failure::silent(ERROR)),
+        Verdict::New | Verdict::Succeeds | Verdict::InUse => Ok(()),
+    }
 }
 
 impl Report {
@@ -102,6 +109,14 @@ impl Report {
         let inspect = || node::inspect(&disk, &root, wal_dir.as_deref(), Purpose::Check);
         // The log lines of the recovery in memory would look like those of a running member.
         let Inspection { mut findings, plan } = with_default(NoSubscriber::new(), inspect);
+        if findings.is_in_use && !findings.damage.is_empty() {
+            // What the member was writing or deleting meanwhile looks different the next time.
+            std::thread::sleep(SECOND_READING_AFTER);
+            let again = with_default(NoSubscriber::new(), inspect).findings.damage;
+            findings
+                .damage
+                .retain(|fault| again.iter().any(|it| it.to_string() == fault.to_string()));
+        }
         let written = plan.as_ref().ok().and_then(|plan| plan.data_dir.written_paths(&*disk).ok());
         if let Some(path) = written.as_deref().and_then(|paths| owner::first_foreign(&root, paths))
         {

@@ -1,7 +1,7 @@
 //! Offline tools and starts in the places and states in which operators have data directories.
 
 use std::fs;
-use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _};
+use std::os::unix::fs::{FileExt as _, MetadataExt as _, PermissionsExt as _};
 use std::path::Path;
 use std::process::Command;
 
@@ -61,6 +61,21 @@ async fn the_files_of_a_running_member_are_left_alone() {
     assert_eq!((&report["start"], &report["format"]), (&"inUse".into(), &"quorate".into()));
     assert!(report["log"]["lastIndex"].as_u64() > Some(20), "{report}");
     assert_eq!(count(&server).await, 20);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn damage_in_the_log_of_a_running_member_is_reported() {
+    let server = Setup::new().start();
+    fill(&server).await;
+    let log = server.data_dir().join("member/wal/0000000000000000-0000000000000000.wal");
+    let bytes = fs::read(&log).expect("readable");
+    let at = bytes.windows(8).position(|window| window == b"value 10").expect("it is logged");
+    let file = fs::File::options().write(true).open(log).expect("writable");
+    file.write_all_at(b"V", at as u64).expect("writable");
+    let mut check =
+        Ctl::tool("utl").start(&format!("check --data-dir {}", text(server.data_dir())));
+    let ended = check.wait();
+    assert!(ended.code == Some(1) && ended.out.contains("\ndamage "), "{}", ended.out);
 }
 
 fn run_first_remedy(report: &str) {

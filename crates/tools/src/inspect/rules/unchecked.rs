@@ -23,6 +23,7 @@ fn unchecked<'a>(case: &Case<'a>) -> Vec<(&'a str, &'static str)> {
     let mut add = |is_missing: bool, why, rule| rules.extend(is_missing.then_some((why, rule)));
     if let Err(why) = &reading.info {
         add(true, &*why.0, "certificate, revocation, browsers, open-peer-port, settings, no-fsync");
+        add(is_quorate(reading), &why.0, "full-prefix, suspended, not-enforced");
         add(reading.is_auth_enabled.is_none(), &why.0, "open-access");
         add(!is_young(moment.now, reading), &why.0, "earlier leader-changes");
     }
