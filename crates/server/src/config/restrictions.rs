@@ -208,7 +208,9 @@ fn is_for_script(values: &Values, flag: &str) -> bool {
 pub(super) fn check_variables(environment: &Environment, values: &Values) -> Result<(), String> {
     let is_known = |key: &str| table::all().any(|flag| variable(flag.name) == key);
     for (key, text) in environment {
-        let Some(word) = key.strip_prefix("ETCD_") else { continue };
+        // Quorate's own settings begin with `ETCD_` too, which people do not expect.
+        let word = key.strip_prefix("ETCD_").or_else(|| key.strip_prefix("QUORATE_"));
+        let Some(word) = word else { continue };
         if let Some(flag) = flags().find(|flag| resembles(word, flag))
             && !is_lenient(flag, text)
             && !is_for_script(values, flag)
@@ -510,6 +512,7 @@ mod tests {
         for (words, meant) in [
             ("ETCD_DATADIR=a", "ETCD_DATA_DIR?"),
             ("ETCD_BACKUP_ULR=/a", "ETCD_BACKUP_URL?"),
+            ("QUORATE_BACKUP_URL=/a", "ETCD_BACKUP_URL?"),
             ("ETCD_AUTOREPAIR=full", "ETCD_AUTO_REPAIR?"),
             ("ETCD_BACKUP_KEYFILE=k --backup-url=/a", "ETCD_BACKUP_KEY_FILE?"),
             ("ETCD_BACKUP_KEY=k --backup-url=/a", "ETCD_BACKUP_KEY_FILE?"),
