@@ -27,8 +27,8 @@ impl Client {
         self.call(Retry::Repeatable, "/etcdserverpb.Lease/LeaseRevoke", request).await
     }
 
-    /// Revokes a lease unless a key has it, and otherwise fails as if there were no such lease. Only
-    /// a leader of Quorate takes this call, and only from an administrator.
+    /// Revokes a lease unless a key has it, and otherwise fails as if there were no such lease.
+    /// Only a leader of Quorate takes this call, and only from an administrator.
     pub async fn lease_revoke_empty(&self, id: i64) -> Result<LeaseRevokeResponse, Error> {
         let request = LeaseRevokeRequest { id };
         self.call(Retry::Repeatable, "/quoratepb.Leases/RevokeEmpty", request).await

@@ -354,3 +354,10 @@ fn check_words(path: &Path, arguments: &[OsString]) -> Result<(), Misuse> {
     };
     Err(misuse(path, &wrong))
 }
+
+pub(crate) const VARIABLE_PREFIX: &str = "ETCDCTL_";
+
+/// Returns the environment variable of an option.
+pub(crate) fn variable(option: &str) -> String {
+    format!("{VARIABLE_PREFIX}{}", option.to_uppercase().replace('-', "_"))
+}

@@ -3,8 +3,7 @@
 
 use std::sync::OnceLock;
 
-use crate::command::Values;
-use crate::session::global::variable;
+use crate::command::{Values, variable};
 use crate::wording::shell_word;
 
 /// The options that choose the cluster. Passwords and tokens are never repeated.

@@ -72,7 +72,8 @@ impl Node {
     }
 
     /// Takes the effect from each [`EmptyRevocation`] whose lease has a key, or may get one from an
-    /// earlier entry. Raft has to be given `queue` at once. A later put fails for lack of its lease.
+    /// earlier entry. Raft has to be given `queue` at once. A later put fails for lack of its
+    /// lease.
     pub(super) fn check_empty_revocations(&self, queue: &mut Queue, is_leader: bool) {
         if queue.iter().all(|(_, content)| EmptyRevocation::of(content.data()).is_none()) {
             return;

@@ -42,7 +42,7 @@ pub struct Prefix {
 }
 
 impl Cluster {
-    /// Returns the usage at the newest member that has counted it, with the refusals of all members.
+    /// Returns the usage at the newest member that has counted it, with all members' refusals.
     pub async fn prefixes(&self) -> Result<Prefixes, Problem> {
         let (mut answers, missing) = self.ask_all(async |it| it.inspect_prefixes().await).await?;
         let survey = self.recent().await?;

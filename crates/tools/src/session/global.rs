@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use crate::command::{Flag, Invocation, Kind, Values};
+use crate::command::{Flag, Invocation, Kind, VARIABLE_PREFIX, Values, variable};
 use crate::exit::{BAD_FEATURE, ERROR, Failure};
 use crate::printer::{Format, Printer};
 
@@ -102,7 +102,6 @@ pub const FLAGS: &[Flag] = &[
     WRITE_OUT,
 ];
 
-const PREFIX: &str = "ETCDCTL_";
 /// Variables that only `watch` uses, and that are not options.
 const WATCH_VARIABLES: &[&str] = &["ETCDCTL_WATCH_KEY", "ETCDCTL_WATCH_RANGE_END"];
 
@@ -145,7 +144,7 @@ fn with_environment(invocation: &Invocation) -> Result<Values, Failure> {
     let is_watch = invocation.path.command().name() == "watch";
     for (name, value) in std::env::vars_os() {
         let (name, value) = (name.to_string_lossy(), value.to_string_lossy());
-        if !name.starts_with(PREFIX) || is_watch && WATCH_VARIABLES.contains(&&*name) {
+        if !name.starts_with(VARIABLE_PREFIX) || is_watch && WATCH_VARIABLES.contains(&&*name) {
             continue;
         }
         // Scripts for etcdctl 3.5 and earlier set this.
@@ -177,11 +176,6 @@ fn with_environment(invocation: &Invocation) -> Result<Values, Failure> {
         }
     }
     Ok(values)
-}
-
-/// Returns the environment variable of an option.
-pub(crate) fn variable(option: &str) -> String {
-    format!("{PREFIX}{}", option.to_uppercase().replace('-', "_"))
 }
 
 fn show_all(invocation: &Invocation, values: &Values) -> Result<(), Failure> {
