@@ -261,7 +261,7 @@ fn an_offered_command_reaches_the_cluster_of_its_dry_run() {
     );
     shell(folder.path(), &script);
     assert_eq!(Ctl::at(staging.url()).keys(), ["/a/k"]);
-    assert!(Ctl::at(production.url()).keys().is_empty());
+    assert_eq!(Ctl::at(production.url()).keys(), [""; 0]);
 }
 
 #[test]
