@@ -21,6 +21,8 @@ pub enum Reason {
     ForcedWithoutData,
     /// It is to force a new cluster, but a majority of its cluster serves.
     ForcedBesideMajority,
+    /// It is to force a new cluster, but another member has done so, and serves.
+    ForcedBesideForced,
     /// It is a new replica, and was added as a voter.
     ReplicaVotes,
     /// The cluster does not list it.
@@ -91,7 +93,9 @@ impl Reason {
             Self::NotNew | Self::OtherCluster | Self::NoCluster | Self::Silent => {
                 Remedy::NameMembers
             }
-            Self::ForcedWithoutData | Self::ForcedBesideMajority => Remedy::RemoveForce,
+            Self::ForcedWithoutData | Self::ForcedBesideMajority | Self::ForcedBesideForced => {
+                Remedy::RemoveForce
+            }
             Self::NoQuorum | Self::RemovalUnexplained => Remedy::RecoverMajority,
         }
     }

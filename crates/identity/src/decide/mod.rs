@@ -23,6 +23,8 @@ pub struct Facts {
     pub files: Files,
     /// What other members say.
     pub peers: Peers,
+    /// Whether a cluster serves that another member has forced without this one.
+    pub is_forced_out: bool,
     /// What they say about [`Files::EntriesLost`].
     pub recheck: Recheck,
     /// Whether the directory has the note of [`notes_claim`].
@@ -171,13 +173,16 @@ pub fn decide(facts: Facts) -> Decision {
             Decision::Resume
         }
         (Files::Restored, _, _) => after_restore(facts),
-        (Files::Unchecked, Ordered, _) => match facts.peers {
+        (Files::Unchecked | Files::Removed, Ordered, _) => match facts.peers {
             Peers::Unasked => Decision::Ask,
             // The others would be told that they are removed, and may have more writes.
-            Peers::KnownToQuorum => Decision::Refuse(Reason::ForcedBesideMajority),
+            Peers::KnownToQuorum if facts.files == Files::Unchecked => {
+                Decision::Refuse(Reason::ForcedBesideMajority)
+            }
+            _ if facts.is_forced_out => Decision::Refuse(Reason::ForcedBesideForced),
             _ => Decision::Force,
         },
-        (Files::Removed | Files::Replaced | Files::LeftBehind, Ordered, _) => Decision::Force,
+        (Files::Replaced | Files::LeftBehind, Ordered, _) => Decision::Force,
         (Files::Empty | Files::Emptied, Ordered, _) if bootstraps_alone => without_data(facts, Off),
         (Files::Empty | Files::Emptied | Files::IdAssigned, Ordered, _) => {
             Decision::Refuse(Reason::ForcedWithoutData)

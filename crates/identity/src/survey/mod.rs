@@ -63,6 +63,21 @@ pub struct Outcome {
     pub claimants: BTreeSet<String>,
 }
 
+impl Outcome {
+    /// Returns whether a cluster serves that was forced without this member, which has `marks`.
+    ///
+    /// For example, an operator runs the same commands on both survivors of five members. A member
+    /// that was removed in the ordinary way has all force marks of its cluster. It may be forced,
+    /// because that is how people split off a copy.
+    pub fn has_forced_out(&self, own: Identity, marks: Marks) -> bool {
+        let View { cluster, members, is_confirmed, profile } = &self.view;
+        *is_confirmed
+            && *cluster == own.cluster
+            && members.member(own.member).is_none()
+            && profile.marks.is_some_and(|theirs| marks.forces.lacks_any_of(&theirs.forces))
+    }
+}
+
 /// Orders the views that a member could go by. An earlier field outweighs all later ones.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 #[expect(clippy::struct_excessive_bools, reason = "they are independent sort keys")]

@@ -1,6 +1,8 @@
 //! Turns a data directory into the fact [`Files`]. Changes nothing.
 
-use identity::{Files, Force, LeftBehind, Lineage, ShortLog, Split, Stored};
+use identity::{
+    Files, Force, Identity, LeftBehind, Lineage, Outcome, Peers, ShortLog, Split, Stored,
+};
 use machine::Label;
 use machine::membership::Member;
 use storage::backend::is_missing;
@@ -277,6 +279,17 @@ impl Directory {
         } else {
             Force::Ordered
         }
+    }
+
+    /// Returns whether the cluster of `outcome` was forced without this member. It reads the files
+    /// itself: with their peers in `evidence`, a clone would ask the cluster that it comes from.
+    pub(super) fn is_forced_out(&self, disk: &dyn Disk, outcome: &Outcome) -> Result<bool, Fault> {
+        if outcome.peers != Peers::Unlisted {
+            return Ok(false);
+        }
+        let own = Evidence::read(disk, &self.data_dir, self.segment_bytes)?;
+        let identity = own.member.map(|member| Identity { member, cluster: own.lineage.cluster });
+        Ok(identity.is_some_and(|identity| outcome.has_forced_out(identity, own.marks)))
     }
 
     /// Returns the member's own peer URLs by its files.

@@ -263,6 +263,7 @@ impl Startup {
             force: self.force,
             files: self.directory.files,
             peers: self.heard.outcome.peers,
+            is_forced_out: self.heard.is_forced_out,
             recheck: self.heard.recheck,
             was_claimed: self.directory.journal.has_claim(),
             is_backup_empty: self.is_backup_empty,

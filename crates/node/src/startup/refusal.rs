@@ -128,7 +128,9 @@ impl Startup {
                  and start them. To continue with this member alone, restore it with no other member in \
                  --initial-cluster. If only this member has lost its data, {add_again}"
             ),
-            Reason::ForcedWithoutData | Reason::ForcedBesideMajority => self.refused_force(reason),
+            Reason::ForcedWithoutData
+            | Reason::ForcedBesideMajority
+            | Reason::ForcedBesideForced => self.refused_force(reason),
             Reason::ReplicaVotes => StartError::ReplicaVotes.to_string(),
             Reason::NoMember => format!(
                 "{problem}, and this member is not part of the cluster: it was removed, or never added ({heard}). Run \
@@ -192,6 +194,14 @@ impl Startup {
                 "--force-new-cluster is set, but {} has no data. Remove the flag here, and set it \
                  only on the one member that has the data",
                 self.config.data_dir.display()
+            );
+        }
+        if reason == Reason::ForcedBesideForced {
+            return format!(
+                "--force-new-cluster is set, but another member was forced already, and serves \
+                 ({}). Remove the flag, and add this member with `quorate ctl member join`; or, to \
+                 give up that cluster, stop it first",
+                self.heard.summary
             );
         }
         format!(

@@ -168,6 +168,25 @@ async fn no_cluster_is_forced_beside_a_majority_that_serves() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn no_cluster_is_forced_beside_a_forced_one() {
+    let mut cluster = three(&[]).await;
+    (0..3).for_each(|number| cluster.kill(number));
+    cluster.places[0].flags.push("--force-new-cluster".to_owned());
+    assert!(launch(&mut cluster, 0).serves());
+    // Only this one has been told of its removal.
+    launch(&mut cluster, 2).wait_for_line("permanently removed");
+    cluster.kill(2);
+    for number in 1..3 {
+        cluster.places[number].flags.push("--force-new-cluster".to_owned());
+        launch(&mut cluster, number);
+        assert_refuses(&mut cluster, number, "another member was forced already");
+    }
+
+    cluster.kill(0);
+    assert!(launch(&mut cluster, 2).serves());
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_force_flag_removes_no_member_of_a_restore() {
     let directory = tempfile::tempdir().expect("a directory");
     let backup = directory.path().join("backup.db");
