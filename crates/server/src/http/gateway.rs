@@ -286,7 +286,9 @@ async fn streaming(
     let (begun, has_begun) = oneshot::channel();
     let budget = connection(head).client().responses().clone();
     let begun = Some(begun);
-    let mut out = Lines { serving: Rc::clone(&serving), method, shape, budget, sender, begun };
+    let turn = Budget::new(1);
+    let mut out =
+        Lines { serving: Rc::clone(&serving), method, shape, budget, turn, sender, begun };
     tokio::task::spawn_local(async move {
         let call = async || match requests {
             Requests::One(message) => {
@@ -340,6 +342,8 @@ struct Lines {
     method: Method,
     shape: Shape,
     budget: Budget,
+    /// Held with a reserved line, so that a client which has stopped reading reserves no second.
+    turn: Budget,
     sender: mpsc::Sender<Result<Bytes, Aborted>>,
     /// Receives the first result of the call: a message or an error.
     begun: Option<oneshot::Sender<Result<(), Status>>>,
@@ -373,7 +377,8 @@ impl ResponseStream for Lines {
         let is_one_chunk = self.method == Method::Watch && room <= self.budget.share_max();
         let mut held = None;
         if is_one_chunk && payload.message_len() > FREE_BYTES {
-            held = self.budget.reserve(room).await;
+            let turn = self.turn.reserve(1).await;
+            held = turn.zip(self.budget.reserve(room).await);
         }
         let (mut text, mut piece) = (Text::new(&self.shape, payload), "{\"result\":".to_owned());
         while !text.has_ended() {
@@ -389,9 +394,9 @@ impl ResponseStream for Lines {
                 continue;
             }
             let mut piece = Bytes::from(std::mem::take(&mut piece));
-            if let Some(mut held) = held.take() {
+            if let Some((turn, mut held)) = held.take() {
                 held.shrink_to(piece.len());
-                piece = held.tie(piece);
+                piece = turn.tie(held.tie(piece));
             }
             self.sender.send(Ok(piece)).await.map_err(|_closed| Disconnected)?;
         }
