@@ -42,7 +42,7 @@ pub(crate) fn remember(command_line: &Values, all: &Values) {
         let mut value = all.given(name)?;
         let variable = (!command_line.is_set(name)).then(|| variable(name));
         if name == "user"
-            && !all.is_set("password")
+            && all.given("password").is_none_or(str::is_empty)
             && let Some((user, _password)) = value.split_once(':')
         {
             // The name alone would hide the password of an exported variable.
