@@ -67,8 +67,8 @@ impl Outcome {
     /// Returns whether a cluster serves that was forced without this member, which has `marks`.
     ///
     /// For example, an operator runs the same commands on both survivors of five members. A member
-    /// that was removed in the ordinary way has all force marks of its cluster. It may be forced,
-    /// because that is how people split off a copy.
+    /// that was removed in the ordinary way has all force marks of its cluster. Forcing such a
+    /// member is how people split off a copy.
     pub fn has_forced_out(&self, own: Identity, marks: Marks) -> bool {
         let View { cluster, members, is_confirmed, profile } = &self.view;
         *is_confirmed

@@ -1,8 +1,6 @@
 //! Turns a data directory into the fact [`Files`]. Changes nothing.
 
-use identity::{
-    Files, Force, Identity, LeftBehind, Lineage, Outcome, Peers, ShortLog, Split, Stored,
-};
+use identity::{Files, Force, Identity, LeftBehind, Lineage, Outcome, ShortLog, Split, Stored};
 use machine::Label;
 use machine::membership::Member;
 use storage::backend::is_missing;
@@ -27,6 +25,8 @@ pub struct Directory {
     pub(super) journal: Journal,
     /// Empty while the files are sound, because it takes a pass over the log.
     pub(super) evidence: Evidence,
+    /// Apart from `evidence`, which would make the survey ignore another cluster at these URLs.
+    before_force: Evidence,
     pub(super) left_behind: Option<LeftBehind>,
     successor_urls: Vec<String>,
     data_dir: DataDir,
@@ -59,6 +59,7 @@ impl Directory {
             problem: String::new(),
             journal,
             evidence: Evidence::default(),
+            before_force: Evidence::default(),
             left_behind: None,
             successor_urls: Vec::new(),
             data_dir,
@@ -281,15 +282,22 @@ impl Directory {
         }
     }
 
-    /// Returns whether the cluster of `outcome` was forced without this member. It reads the files
-    /// itself: with their peers in `evidence`, a clone would ask the cluster that it comes from.
-    pub(super) fn is_forced_out(&self, disk: &dyn Disk, outcome: &Outcome) -> Result<bool, Fault> {
-        if outcome.peers != Peers::Unlisted {
-            return Ok(false);
+    /// Reads what a member that is to be forced has to know of its cluster, whose later members its
+    /// settings lack. A clone under other `urls` does not care about the cluster that it comes from.
+    pub(super) fn prepare_force(&mut self, disk: &dyn Disk, urls: &[String]) {
+        // The attempt to start reports files that cannot be read.
+        if let Ok(found) = Evidence::read(disk, &self.data_dir, self.segment_bytes)
+            && (self.files == Files::Removed || found.own_urls().any(|url| urls.contains(url)))
+        {
+            self.before_force = found;
         }
-        let own = Evidence::read(disk, &self.data_dir, self.segment_bytes)?;
-        let identity = own.member.map(|member| Identity { member, cluster: own.lineage.cluster });
-        Ok(identity.is_some_and(|identity| outcome.has_forced_out(identity, own.marks)))
+    }
+
+    /// Returns whether the cluster of `outcome` was forced without this member.
+    pub(super) fn is_forced_out(&self, outcome: &Outcome) -> bool {
+        let Evidence { member, lineage, marks, .. } = self.before_force;
+        let own = member.map(|member| Identity { member, cluster: lineage.cluster });
+        own.is_some_and(|own| outcome.has_forced_out(own, marks))
     }
 
     /// Returns the member's own peer URLs by its files.
@@ -301,6 +309,6 @@ impl Directory {
     pub(super) fn peers(&self) -> impl Iterator<Item = &String> {
         let noted = self.journal.pending.iter().flat_map(|it| &it.peers);
         let others = self.left_behind.iter().flat_map(|it| &it.peers);
-        noted.chain(others).chain(self.evidence.peers())
+        noted.chain(others).chain(self.evidence.peers()).chain(self.before_force.peers())
     }
 }

@@ -130,6 +130,9 @@ impl Startup {
             Some(_) => Force::No,
             None => directory.force(&**disk, &config, &started_as),
         };
+        if force == Force::Ordered && matches!(directory.files, Files::Unchecked | Files::Removed) {
+            directory.prepare_force(&**disk, &config.own_urls());
+        }
         Ok(Self {
             disk: Arc::clone(disk),
             force,
@@ -263,7 +266,7 @@ impl Startup {
             force: self.force,
             files: self.directory.files,
             peers: self.heard.outcome.peers,
-            is_forced_out: self.heard.is_forced_out,
+            is_forced_out: self.directory.is_forced_out(&self.heard.outcome),
             recheck: self.heard.recheck,
             was_claimed: self.directory.journal.has_claim(),
             is_backup_empty: self.is_backup_empty,

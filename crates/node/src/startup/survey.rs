@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use identity::{
-    Answers, Decision, Files, Force, Identity, Outcome, Peers, Profile, Reaction, Reason, Recheck,
+    Answers, Decision, Files, Identity, Outcome, Peers, Profile, Reaction, Reason, Recheck,
     Running, Settings, Survey, Surveyed, Unstarted, View,
 };
 
@@ -30,7 +30,6 @@ pub(super) struct Heard {
     /// The callers that were added to the very cluster which this member would bootstrap.
     witnesses: BTreeSet<String>,
     pub(super) outcome: Outcome,
-    pub(super) is_forced_out: bool,
     pub(super) recheck: Recheck,
     /// For how long the process had been asking when it noticed that its files had vanished.
     vanished_at: Option<Duration>,
@@ -96,8 +95,6 @@ impl Startup {
     pub fn surveyed(&mut self, answers: &Answers, elapsed: Duration) -> Result<(), Refused> {
         assert_eq!(self.decision, Decision::Ask, "only a survey has answers");
         self.evaluate(answers);
-        self.heard.is_forced_out = self.force == Force::Ordered
-            && self.directory.is_forced_out(&*self.disk, &self.heard.outcome)?;
         let facts = self.facts();
         if facts.files == Files::Paused {
             return self.look_for_proof(answers);

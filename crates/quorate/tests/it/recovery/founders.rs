@@ -187,6 +187,19 @@ async fn no_cluster_is_forced_beside_a_forced_one() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_force_asks_the_members_that_the_settings_lack() {
+    let mut cluster = three(&[]).await;
+    (0..3).for_each(|number| cluster.kill(number));
+    for number in [0, 2] {
+        cluster.places[number].flags.push("--force-new-cluster".to_owned());
+    }
+    assert!(launch(&mut cluster, 2).serves());
+    let mut founder = cluster.setup(0, &cluster.list(1), "new").spawn();
+    founder.wait_for_line("another member was forced already");
+    assert_eq!(founder.wait_code(), 1);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_force_flag_removes_no_member_of_a_restore() {
     let directory = tempfile::tempdir().expect("a directory");
     let backup = directory.path().join("backup.db");
