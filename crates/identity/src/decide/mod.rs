@@ -23,8 +23,6 @@ pub struct Facts {
     pub files: Files,
     /// What other members say.
     pub peers: Peers,
-    /// Whether a cluster serves that another member has forced without this one.
-    pub is_forced_out: bool,
     /// What they say about [`Files::EntriesLost`].
     pub recheck: Recheck,
     /// Whether the directory has the note of [`notes_claim`].
@@ -117,6 +115,8 @@ pub enum Peers {
     Unsure,
     /// A cluster lists the URLs that need not be this member's.
     OtherCluster,
+    /// One was forced without this member, and serves. Checked only before another force.
+    Forced,
 }
 
 /// What a member does next.
@@ -179,7 +179,7 @@ pub fn decide(facts: Facts) -> Decision {
             Peers::KnownToQuorum if facts.files == Files::Unchecked => {
                 Decision::Refuse(Reason::ForcedBesideMajority)
             }
-            _ if facts.is_forced_out => Decision::Refuse(Reason::ForcedBesideForced),
+            Peers::Forced => Decision::Refuse(Reason::ForcedBesideForced),
             _ => Decision::Force,
         },
         (Files::Replaced | Files::LeftBehind, Ordered, _) => Decision::Force,
@@ -303,7 +303,7 @@ fn without_data(facts: Facts, repairs: AutoRepair) -> Decision {
         (KnownWithoutQuorum, Off | Data, _) => Decision::Refuse(Reason::HasRun),
         (Peers::Unsure, Off | Data, _) => Decision::Refuse(Reason::NotNew),
         (Peers::OtherCluster, Off | Data, _) => Decision::Refuse(Reason::OtherCluster),
-        (Peers::Unlisted, _, _) => Decision::Refuse(Reason::NoMember),
+        (Peers::Unlisted | Peers::Forced, _, _) => Decision::Refuse(Reason::NoMember),
     }
 }
 

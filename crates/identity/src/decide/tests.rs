@@ -46,7 +46,6 @@ const FIRST_START: Facts = Facts {
     force: Force::No,
     files: Files::Empty,
     peers: Peers::New,
-    is_forced_out: false,
     recheck: Recheck::Stands,
     was_claimed: false,
     is_backup_empty: false,
@@ -115,7 +114,7 @@ fn only_an_operator_overrides_a_verdict() {
     only_if(Decision::Force, |it| it.files != Files::Restored || it.is_alone);
     only_if(Decision::Force, |it| it.files != Files::Unchecked || it.peers != Peers::KnownToQuorum);
     for facts in all().filter(|it| matches!(it.files, Files::Unchecked | Files::Removed)) {
-        assert_ne!(decide(Facts { is_forced_out: true, ..facts }), Decision::Force);
+        assert_ne!(decide(Facts { peers: Peers::Forced, ..facts }), Decision::Force);
     }
     for facts in all().filter(|it| it.files == Files::LeftBehind && it.force != Force::Ordered) {
         assert_eq!(decide(facts), Decision::Refuse(Reason::LeftBehind));

@@ -283,7 +283,7 @@ impl Directory {
     }
 
     /// Reads what a member that is to be forced has to know of its cluster, whose later members its
-    /// settings lack. A clone under other `urls` does not care about the cluster that it comes from.
+    /// settings lack. A clone under other `urls` ignores the cluster that it comes from.
     pub(super) fn prepare_force(&mut self, disk: &dyn Disk, urls: &[String]) {
         // The attempt to start reports files that cannot be read.
         if let Ok(found) = Evidence::read(disk, &self.data_dir, self.segment_bytes)

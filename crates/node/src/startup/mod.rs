@@ -259,14 +259,18 @@ impl Startup {
     }
 
     fn facts(&self) -> Facts {
+        let outcome = &self.heard.outcome;
         Facts {
             mode: self.config.repair.mode,
             first_start: self.config.repair.first_start,
             is_alone: self.initial_members().len() <= 1,
             force: self.force,
             files: self.directory.files,
-            peers: self.heard.outcome.peers,
-            is_forced_out: self.directory.is_forced_out(&self.heard.outcome),
+            peers: if self.directory.is_forced_out(outcome) {
+                Peers::Forced
+            } else {
+                outcome.peers
+            },
             recheck: self.heard.recheck,
             was_claimed: self.directory.journal.has_claim(),
             is_backup_empty: self.is_backup_empty,

@@ -217,9 +217,6 @@ impl World {
     fn run_request(&mut self, command: &Command) -> Result<Option<String>, Box<dyn Error>> {
         let name = command.to_string();
         let mut args = command.consume_args();
-        let number = |args: &mut ArgumentConsumer<'_>| -> Result<i64, Box<dyn Error>> {
-            Ok(position(args)?.parse()?)
-        };
         let out = match command.name.as_str() {
             "put" => {
                 let lease = args.take_key("lease").map_or(Ok(0), str::parse)?;
@@ -245,33 +242,9 @@ impl World {
                     pb::CompactionRequest { revision: number(&mut args)?, physical: false };
                 self.propose(name, |request| request.compaction = Some(compaction))?
             }
-            "grant" => {
-                let grant =
-                    pb::LeaseGrantRequest { id: number(&mut args)?, ttl: number(&mut args)? };
-                self.propose(name, |request| request.lease_grant = Some(grant))?
+            "grant" | "revoke" | "revoke_empty" | "keepalive" | "ttl" | "leases" => {
+                self.run_lease_request(&command.name, name, &mut args)?
             }
-            "revoke" => {
-                let revoke = pb::LeaseRevokeRequest { id: number(&mut args)? };
-                self.propose(name, |request| request.lease_revoke = Some(revoke))?
-            }
-            "revoke_empty" => {
-                let lease = number(&mut args)?;
-                self.propose(name, |request| {
-                    let header = request.header.take();
-                    let id = header.as_ref().map_or(0, |header| header.id);
-                    *request =
-                        pb::InternalRaftRequest { header, ..machine::empty_revocation(id, lease) };
-                })?
-            }
-            "keepalive" => {
-                let id = number(&mut args)?;
-                self.lease(name, LeaseRequestKind::KeepAlive { id })?
-            }
-            "ttl" => {
-                let id = number(&mut args)?;
-                self.lease(name, LeaseRequestKind::TimeToLive { id, keys: true })?
-            }
-            "leases" => self.lease(name, LeaseRequestKind::Leases)?,
             "read" => {
                 let token = self.expect_answer(name);
                 self.give(Event::Read(vec![token]))?;
@@ -294,6 +267,42 @@ impl World {
         };
         args.reject_next()?;
         Ok(Some(out))
+    }
+
+    fn run_lease_request(
+        &mut self,
+        kind: &str,
+        name: String,
+        args: &mut ArgumentConsumer<'_>,
+    ) -> Ran {
+        Ok(match kind {
+            "grant" => {
+                let grant = pb::LeaseGrantRequest { id: number(args)?, ttl: number(args)? };
+                self.propose(name, |request| request.lease_grant = Some(grant))?
+            }
+            "revoke" => {
+                let revoke = pb::LeaseRevokeRequest { id: number(args)? };
+                self.propose(name, |request| request.lease_revoke = Some(revoke))?
+            }
+            "revoke_empty" => {
+                let lease = number(args)?;
+                self.propose(name, |request| {
+                    let header = request.header.take();
+                    let id = header.as_ref().map_or(0, |header| header.id);
+                    *request =
+                        pb::InternalRaftRequest { header, ..machine::empty_revocation(id, lease) };
+                })?
+            }
+            "keepalive" => {
+                let id = number(args)?;
+                self.lease(name, LeaseRequestKind::KeepAlive { id })?
+            }
+            "ttl" => {
+                let id = number(args)?;
+                self.lease(name, LeaseRequestKind::TimeToLive { id, keys: true })?
+            }
+            _ => self.lease(name, LeaseRequestKind::Leases)?,
+        })
     }
 
     /// Adds the user root with the role root, and enables authentication.
@@ -496,6 +505,10 @@ impl World {
 
 fn position<'a>(args: &mut ArgumentConsumer<'a>) -> Result<&'a str, Box<dyn Error>> {
     args.next_pos().ok_or_else(|| "an argument is missing".into())
+}
+
+fn number(args: &mut ArgumentConsumer<'_>) -> Result<i64, Box<dyn Error>> {
+    Ok(position(args)?.parse()?)
 }
 
 fn bytes(args: &mut ArgumentConsumer<'_>) -> Result<Bytes, Box<dyn Error>> {
