@@ -115,7 +115,7 @@ pub enum Peers {
     Unsure,
     /// A cluster lists the URLs that need not be this member's.
     OtherCluster,
-    /// One was forced without this member, and serves. Checked only before another force.
+    /// Another member has used `--force-new-cluster`, and serves. Set only for a forced start.
     Forced,
 }
 

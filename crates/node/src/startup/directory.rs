@@ -25,7 +25,8 @@ pub struct Directory {
     pub(super) journal: Journal,
     /// Empty while the files are sound, because it takes a pass over the log.
     pub(super) evidence: Evidence,
-    /// Apart from `evidence`, which would make the survey ignore another cluster at these URLs.
+    /// What the files say before `--force-new-cluster`. It is not in `evidence`: with a cluster ID
+    /// there, the survey would ignore a restored cluster that now serves at the same URLs.
     before_force: Evidence,
     pub(super) left_behind: Option<LeftBehind>,
     successor_urls: Vec<String>,
@@ -282,8 +283,9 @@ impl Directory {
         }
     }
 
-    /// Reads what a member that is to be forced has to know of its cluster, whose later members its
-    /// settings lack. A clone under other `urls` ignores the cluster that it comes from.
+    /// Reads the member's ID and peers for the checks of `--force-new-cluster`, because
+    /// `--initial-cluster` lacks the members that were added later. A copy of the directory with
+    /// other peer `urls` skips this, so that it can be forced while the original cluster serves.
     pub(super) fn prepare_force(&mut self, disk: &dyn Disk, urls: &[String]) {
         // The attempt to start reports files that cannot be read.
         if let Ok(found) = Evidence::read(disk, &self.data_dir, self.segment_bytes)

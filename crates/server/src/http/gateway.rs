@@ -342,7 +342,7 @@ struct Lines {
     method: Method,
     shape: Shape,
     budget: Budget,
-    /// Held with a reserved line, so that a client which has stopped reading reserves no second.
+    /// One permit, held until a large line is written: a stalled client then holds only that line.
     turn: Budget,
     sender: mpsc::Sender<Result<Bytes, Aborted>>,
     /// Receives the first result of the call: a message or an error.
