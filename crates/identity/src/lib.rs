@@ -40,7 +40,7 @@ pub use reason::{Reason, Remedy};
 pub use settings::{AutoRepair, FirstStart, Identity, Settings};
 pub use split::{LeftBehind, Reaction, Running, Split};
 pub use stop::{AfterStop, StopCause, Stopped, after_stop, awaits_restart};
-pub use survey::{Outcome, Stored, Survey};
+pub use survey::{Forcing, Outcome, Stored, Survey};
 pub use view::{
     Answers, Lineage, LogEnd, LogStatus, Profile, Promotion, ShortLog, Surveyed, Unstarted, View,
 };

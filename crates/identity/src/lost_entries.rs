@@ -66,7 +66,7 @@ pub fn recheck(member: u64, own: &ShortLog, members: &Membership, answers: &Answ
         let (lineage, log) = match urls.iter().find_map(|url| answers.get(url)?.as_ref()) {
             Some(Surveyed::Member(view)) => (view.lineage(), view.profile.log.as_ref()),
             Some(Surveyed::ShortLog(other)) => (other.lineage, Some(&other.log)),
-            Some(Surveyed::Unstarted(_)) | None => {
+            Some(Surveyed::Unstarted(_) | Surveyed::Forcing(_)) | None => {
                 is_open |= !is_planted(Planted::LapseWithSilentVoter);
                 continue;
             }

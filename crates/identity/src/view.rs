@@ -35,6 +35,8 @@ pub enum Surveyed {
     Unstarted(Unstarted),
     /// It waits for the other voters, because its log has lost entries.
     ShortLog(ShortLog),
+    /// It has these IDs, and is about to start with `--force-new-cluster`.
+    Forcing(Identity),
     /// It is a running member.
     Member(Box<View>),
 }

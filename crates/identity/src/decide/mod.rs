@@ -115,7 +115,7 @@ pub enum Peers {
     Unsure,
     /// A cluster lists the URLs that need not be this member's.
     OtherCluster,
-    /// Another member has used `--force-new-cluster`, and serves. Set only for a forced start.
+    /// Another member runs, and was forced or is about to be. Set only for a forced start.
     Forced,
 }
 

@@ -93,7 +93,7 @@ impl Asked {
         let (settings, answers) = (&self.settings(), &self.answers());
         let lineage = Lineage { cluster: self.cluster.into(), history: self.history };
         let member = (self.id != 0).then(|| real_id(self.id));
-        let stored = Stored { files: self.files, member, lineage, has_approval: false };
+        let stored = Stored { files: self.files, member, lineage, ..Stored::default() };
         let named: &Vec<String> = &self.named.iter().map(url).collect();
         let claimants: &Vec<String> = &self.claimants.iter().map(url).collect();
         let witnesses = &BTreeSet::from([WRONG_URL.to_owned()]);

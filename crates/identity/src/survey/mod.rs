@@ -46,6 +46,39 @@ pub struct Stored {
     pub lineage: Lineage,
     /// Whether a peer has approved its rejoin.
     pub has_approval: bool,
+    /// Set if it is about to be forced. Its IDs are not in the fields above: with a cluster ID
+    /// there, the survey would ignore a restored cluster that now serves at the same URLs.
+    pub forcing: Option<Forcing>,
+}
+
+/// What the files of a member say before `--force-new-cluster` changes them.
+#[derive(Debug, Clone, Copy)]
+pub struct Forcing {
+    /// Its IDs.
+    pub identity: Identity,
+    /// The orders that it has seen.
+    pub marks: Marks,
+}
+
+impl Forcing {
+    /// Returns whether another member of the cluster was forced, or is about to be.
+    ///
+    /// For example, an operator runs the same commands on both survivors of five members. Each says
+    /// that it is about to be forced before it asks, so at least one learns of the other. A member
+    /// that was removed in the ordinary way has all force marks of its cluster. Forcing such a
+    /// member is how people split off a copy.
+    fn is_rivaled_by(self, answer: &Surveyed) -> bool {
+        let Self { identity: own, marks } = self;
+        match answer {
+            // The member may reach itself under the URL of a former peer.
+            Surveyed::Forcing(other) => other.cluster == own.cluster && other.member != own.member,
+            Surveyed::Member(view) => {
+                view.cluster == own.cluster
+                    && view.profile.marks.is_some_and(|it| marks.forces.lacks_any_of(&it.forces))
+            }
+            Surveyed::Unstarted(_) | Surveyed::ShortLog(_) => false,
+        }
+    }
 }
 
 /// The result of a survey.
@@ -61,21 +94,6 @@ pub struct Outcome {
     pub cluster: BTreeMap<String, View>,
     /// The URLs of all members of the clusters that list this member.
     pub claimants: BTreeSet<String>,
-}
-
-impl Outcome {
-    /// Returns whether a cluster serves that was forced without this member, which has `marks`.
-    ///
-    /// For example, an operator runs the same commands on both survivors of five members. A member
-    /// that was removed in the ordinary way has all force marks of its cluster. Forcing such a
-    /// member is how people split off a copy.
-    pub fn has_forced_out(&self, own: Identity, marks: Marks) -> bool {
-        let View { cluster, members, is_confirmed, profile } = &self.view;
-        *is_confirmed
-            && *cluster == own.cluster
-            && members.member(own.member).is_none()
-            && profile.marks.is_some_and(|theirs| marks.forces.lacks_any_of(&theirs.forces))
-    }
 }
 
 /// Orders the views that a member could go by. An earlier field outweighs all later ones.
@@ -124,7 +142,11 @@ impl Survey<'_> {
             && self.settings.first_start != FirstStart::Joins
             && self.witnesses.iter().any(|url| matches!(self.answers.get(url), Some(None)));
         let has_no_cluster = outcome.peers.has_no_cluster();
-        if has_no_cluster && !outcome.view.is_confirmed && !others.is_empty() {
+        let is_rivaled =
+            |own: Forcing| self.answers.values().flatten().any(|it| own.is_rivaled_by(it));
+        if self.stored.forcing.is_some_and(is_rivaled) {
+            outcome.peers = Peers::Forced;
+        } else if has_no_cluster && !outcome.view.is_confirmed && !others.is_empty() {
             outcome.peers = Peers::OtherCluster;
         } else if has_no_cluster && outcome.cluster.is_empty() && has_silent_witness {
             outcome.peers = Peers::KnownWithoutQuorum;

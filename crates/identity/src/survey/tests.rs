@@ -119,7 +119,8 @@ fn an_approval_explains_a_removal() {
     for (has_approval, expected) in [(false, Peers::Unlisted), (true, Peers::KnownToQuorum)] {
         let found = peers(|case, entry| {
             let lineage = case.views[0].lineage();
-            case.stored = Stored { files: Files::LogLost, member: Some(1), lineage, has_approval };
+            let files = Files::LogLost;
+            case.stored = Stored { files, member: Some(1), lineage, has_approval, forcing: None };
             *entry = member(4);
         });
         assert_eq!(found, expected);

@@ -1,6 +1,6 @@
 //! Turns a data directory into the fact [`Files`]. Changes nothing.
 
-use identity::{Files, Force, Identity, LeftBehind, Lineage, Outcome, ShortLog, Split, Stored};
+use identity::{Files, Force, Forcing, Identity, LeftBehind, Lineage, ShortLog, Split, Stored};
 use machine::Label;
 use machine::membership::Member;
 use storage::backend::is_missing;
@@ -25,8 +25,7 @@ pub struct Directory {
     pub(super) journal: Journal,
     /// Empty while the files are sound, because it takes a pass over the log.
     pub(super) evidence: Evidence,
-    /// What the files say before `--force-new-cluster`. It is not in `evidence`: with a cluster ID
-    /// there, the survey would ignore a restored cluster that now serves at the same URLs.
+    /// What the files say before `--force-new-cluster`.
     before_force: Evidence,
     pub(super) left_behind: Option<LeftBehind>,
     successor_urls: Vec<String>,
@@ -237,6 +236,7 @@ impl Directory {
             member: self.evidence.member,
             lineage: lineage.unwrap_or(self.evidence.lineage),
             has_approval: self.journal.approved().is_some(),
+            forcing: self.forcing(),
         }
     }
 
@@ -295,11 +295,10 @@ impl Directory {
         }
     }
 
-    /// Returns whether the cluster of `outcome` was forced without this member.
-    pub(super) fn is_forced_out(&self, outcome: &Outcome) -> bool {
+    /// Returns what the member is, if it is about to be forced.
+    pub(super) fn forcing(&self) -> Option<Forcing> {
         let Evidence { member, lineage, marks, .. } = self.before_force;
-        let own = member.map(|member| Identity { member, cluster: lineage.cluster });
-        own.is_some_and(|own| outcome.has_forced_out(own, marks))
+        Some(Forcing { identity: Identity { member: member?, cluster: lineage.cluster }, marks })
     }
 
     /// Returns the member's own peer URLs by its files.

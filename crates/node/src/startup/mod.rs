@@ -259,18 +259,13 @@ impl Startup {
     }
 
     fn facts(&self) -> Facts {
-        let outcome = &self.heard.outcome;
         Facts {
             mode: self.config.repair.mode,
             first_start: self.config.repair.first_start,
             is_alone: self.initial_members().len() <= 1,
             force: self.force,
             files: self.directory.files,
-            peers: if self.directory.is_forced_out(outcome) {
-                Peers::Forced
-            } else {
-                outcome.peers
-            },
+            peers: self.heard.outcome.peers,
             recheck: self.heard.recheck,
             was_claimed: self.directory.journal.has_claim(),
             is_backup_empty: self.is_backup_empty,
@@ -395,7 +390,8 @@ impl Startup {
     /// Returns what this process answers to the surveys of other members.
     pub fn answer(&self) -> Option<Surveyed> {
         let short_log = || self.directory.short_log().map(Surveyed::ShortLog);
-        self.unstarted().map(Surveyed::Unstarted).or_else(short_log)
+        let forcing = || self.directory.forcing().map(|it| Surveyed::Forcing(it.identity));
+        self.unstarted().map(Surveyed::Unstarted).or_else(short_log).or_else(forcing)
     }
 
     /// Returns what is wrong with the member, unless this is an ordinary start.

@@ -198,9 +198,9 @@ impl Startup {
         }
         if reason == Reason::ForcedBesideForced {
             return format!(
-                "--force-new-cluster is set, but another member was forced already, and serves \
-                 ({}). Remove the flag, and add this member with `quorate ctl member join`; or, to \
-                 give up that cluster, stop it first",
+                "--force-new-cluster is set, but another member was forced already, or is starting \
+                 with the flag ({}). Force only one member, and add the others with `quorate ctl \
+                 member join`; or, to give up the other member, stop it first",
                 self.heard.summary
             );
         }

@@ -168,10 +168,14 @@ impl Startup {
         let (timeout, outcome) = (self.config.raft.election_timeout(), &self.heard.outcome);
         match (self.directory.files, outcome.peers) {
             (Files::Vanished, Peers::KnownToQuorum) => VANISHED_TIMEOUTS * timeout,
-            (_, Peers::Added | Peers::Reserved | Peers::KnownToQuorum) => Duration::ZERO,
+            (_, Peers::Added | Peers::Reserved | Peers::KnownToQuorum | Peers::Forced) => {
+                Duration::ZERO
+            }
             (Files::Removed | Files::Vanished, _) => REMOVED_TIMEOUTS * timeout,
             (Files::Replaced, _) => REPLACED_TIMEOUTS * timeout,
-            (Files::Empty | Files::Emptied | Files::Restored | Files::Unchecked, peers)
+            // A single round could meet another forced member just as that opens its ports.
+            (Files::Unchecked, _) => self.config.repair.listen_time,
+            (Files::Empty | Files::Emptied | Files::Restored, peers)
                 if peers.has_no_cluster() && outcome.cluster.is_empty() =>
             {
                 self.config.repair.listen_time
@@ -241,6 +245,7 @@ fn summary(answers: &Answers) -> String {
             if *was_claimed { ", and has met a cluster" } else { "" }
         ),
         Some(Surveyed::ShortLog(_)) => format!("{url}: its log has lost entries"),
+        Some(Surveyed::Forcing(_)) => format!("{url}: it starts with --force-new-cluster"),
         Some(Surveyed::Member(view)) if view.is_confirmed => {
             format!("{url}: it serves cluster {:x}", view.cluster)
         }

@@ -29,6 +29,8 @@ use crate::config::Url;
 pub const PROFILE: HeaderName = HeaderName::from_static("x-quorate-profile");
 /// The header with the [`identity::ShortLog`] of a member that waits for the other voters.
 pub const SHORT_LOG: HeaderName = HeaderName::from_static("x-quorate-short-log");
+/// The header with the [`Identity`] of a member that is about to be forced.
+pub const FORCING: HeaderName = HeaderName::from_static("x-quorate-forcing");
 /// The header with the [`Unstarted`] of a member that is restored or claimed. Release 0.11.0 takes
 /// any [`FIRST_START`] for an empty member, and this header for silence.
 pub const UNSTARTED: HeaderName = HeaderName::from_static("x-quorate-unstarted");
@@ -105,6 +107,9 @@ async fn ask(connector: &Connector, url: &str, time: Duration) -> io::Result<Sur
     }
     if let Some(log) = head.headers.get(SHORT_LOG) {
         return Ok(Surveyed::ShortLog(serde_json::from_slice(log.as_bytes())?));
+    }
+    if let Some(identity) = head.headers.get(FORCING) {
+        return Ok(Surveyed::Forcing(serde_json::from_slice(identity.as_bytes())?));
     }
     let mut view = parse_view(&head.headers, &body)?;
     // etcd answers this path after a linearizable read, too.

@@ -94,7 +94,15 @@ impl Starter<'_> {
                     }
                     let is_forced = options.forces_new_cluster;
                     let options = node::Config { unix_ms: unix_ms(), ..options };
-                    match Node::start(self.disk, options, Now(self.origin.elapsed())) {
+                    let (disk, now) = (self.disk, Now(self.origin.elapsed()));
+                    let open = || Node::start(disk, options, now);
+                    // A large store takes longer to open than a second forced member asks.
+                    let opened = if is_forced {
+                        self.process.open(&config, &startup, open)?
+                    } else {
+                        open()
+                    };
+                    match opened {
                         Ok(started) => {
                             self.audit_if(is_forced, "ForceNewCluster");
                             startup.started(&started.node).map_err(start_failed)?;
@@ -121,8 +129,7 @@ impl Starter<'_> {
                     unused_point = None;
                 }
                 Step::Ask(request) => {
-                    let (returned, step) = self.process.ask(&config, startup, request)?;
-                    (startup, pending) = (returned, Some(step));
+                    pending = Some(self.process.ask(&config, &mut startup, request)?);
                 }
                 Step::Exit => {
                     // Start scripts wait for etcd's text.

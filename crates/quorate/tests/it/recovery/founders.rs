@@ -187,6 +187,23 @@ async fn no_cluster_is_forced_beside_a_forced_one() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn of_members_that_are_forced_at_once_at_most_one_serves() {
+    let mut cluster = three(&[]).await;
+    (0..3).for_each(|number| cluster.kill(number));
+    for number in 0..3 {
+        cluster.places[number].flags.push("--force-new-cluster".to_owned());
+        launch(&mut cluster, number);
+    }
+    let mut serving = 0;
+    for number in 0..3 {
+        let member = server(&cluster, number);
+        member.wait_for_any_line(&[READY, "another member was forced already"]);
+        serving += usize::from(member.log().contains(READY));
+    }
+    assert!(serving <= 1, "{serving} clusters");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_force_asks_the_members_that_the_settings_lack() {
     let mut cluster = three(&[]).await;
     (0..3).for_each(|number| cluster.kill(number));

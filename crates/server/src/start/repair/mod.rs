@@ -13,6 +13,7 @@ use port::system::gate::{Access, Gate};
 use port::system::local_tasks;
 use process::readiness::Readiness;
 use tokio::runtime::Runtime;
+use tokio::sync::oneshot;
 
 use self::ask::Asker;
 use crate::config::{Config, Exit};
@@ -60,6 +61,17 @@ struct State {
 }
 
 impl Shared {
+    fn new(startup: &Startup, activity: &str) -> Arc<Self> {
+        let shared = Self {
+            secret: format!("{:x}{:x}", random(), random()),
+            callers: Callers::default(),
+            gate: Gate::default(),
+            state: Mutex::new(State { activity: activity.to_owned(), ..State::default() }),
+        };
+        shared.follow(startup);
+        Arc::new(shared)
+    }
+
     fn follow(&self, startup: &Startup) {
         let mut state = self.state.lock();
         (state.answer, state.problem) = (startup.answer(), startup.problem().map(str::to_owned));
@@ -80,35 +92,46 @@ impl Process<'_> {
     pub(crate) fn ask(
         &self,
         config: &Config,
-        mut startup: Startup,
+        startup: &mut Startup,
         request: Request,
-    ) -> Result<(Startup, Step), Exit> {
-        let secret = format!("{:x}{:x}", random(), random());
-        let state = State { activity: "asking the other members".to_owned(), ..State::default() };
-        let shared = Arc::new(Shared {
-            secret,
-            callers: Callers::default(),
-            gate: Gate::default(),
-            state: Mutex::new(state),
-        });
-        shared.follow(&startup);
+    ) -> Result<Step, Exit> {
+        let shared = Shared::new(startup, "asking the other members");
         let asker =
             Asker::new(self.connector.clone(), Arc::clone(&shared), config.raft.election_timeout);
-        // It waits for the disk, during which probes have to be answered.
-        let asking = self
-            .runtime
-            .spawn_blocking(move || (block_on(asker.run(&mut startup, request)), startup));
+        let step = self.answer_during(config, shared, || block_on(asker.run(startup, request)))?;
+        step.map_err(start_failed)?.map_err(start_failed)
+    }
+
+    /// Runs `open`, and meanwhile goes on giving the answer of `startup` to other members.
+    pub(crate) fn open<T: Send>(
+        &self,
+        config: &Config,
+        startup: &Startup,
+        open: impl FnOnce() -> T + Send,
+    ) -> Result<T, Exit> {
+        self.answer_during(config, Shared::new(startup, OPENING), open)
+    }
+
+    /// Serves the ports during `work`, which has a thread of its own because it waits for the disk.
+    fn answer_during<T: Send>(
+        &self,
+        config: &Config,
+        shared: Arc<Shared>,
+        work: impl FnOnce() -> T + Send,
+    ) -> Result<T, Exit> {
         let ports = ports::Ports::start(config, Arc::clone(&shared)).map_err(start_failed)?;
-        let described = Arc::clone(&shared);
-        self.readiness.show(move || described.describe());
-        let asked = local_tasks::block_on(self.runtime, async {
-            tokio::select! {
-                asked = asking => asked,
-                never = ports.serve(self.listeners) => match never {},
-            }
+        self.readiness.show(move || shared.describe());
+        let (sender, result) = oneshot::channel();
+        let result = std::thread::scope(|scope| {
+            scope.spawn(move || drop(sender.send(work())));
+            local_tasks::block_on(self.runtime, async {
+                tokio::select! {
+                    result = result => result,
+                    never = ports.serve(self.listeners) => match never {},
+                }
+            })
         });
         self.readiness.show(|| OPENING.to_owned());
-        let (step, startup) = asked.map_err(start_failed)?;
-        Ok((startup, step.map_err(start_failed)?.map_err(start_failed)?))
+        result.map_err(start_failed)
     }
 }

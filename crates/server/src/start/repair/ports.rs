@@ -45,7 +45,7 @@ use crate::metrics::repair_families;
 use crate::node_options;
 use crate::peer::repair::{CONFIRM_PATH, FIRST_START, SECRET, json};
 use crate::peer::shared_socket::Io;
-use crate::peer::survey::{SHORT_LOG, UNSTARTED};
+use crate::peer::survey::{FORCING, SHORT_LOG, UNSTARTED};
 
 /// Connections of each kind. The repair itself needs descriptors, too.
 const CONNECTIONS_MAX: usize = 256;
@@ -171,6 +171,7 @@ fn answer_peer(request: &Request<Incoming>, shared: &Shared) -> Response<Respons
         }
         Some(Surveyed::Unstarted(own)) => headers.insert(UNSTARTED, header_value(&json(own))),
         Some(Surveyed::ShortLog(log)) => headers.insert(SHORT_LOG, header_value(&json(log))),
+        Some(Surveyed::Forcing(own)) => headers.insert(FORCING, header_value(&json(own))),
         Some(Surveyed::Member(_)) | None => None,
     };
     response
