@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use lab::random::Random;
 use lab::testing::client::{Client, in_time};
-use lab::testing::server::Setup;
+use lab::testing::server::{MIB, Server, Setup};
 use lab::testing::watch::open_watch;
 use proto::etcdserverpb::{CompactionRequest, WatchCreateRequest, WatchResponse};
 use tempfile::TempDir;
@@ -170,19 +170,16 @@ async fn a_watch_resumes_after_a_crash_without_loss() {
     assert_eq!(seen.numbers, (0..written).collect::<Vec<_>>());
 }
 
-/// Python's etcd3gw parses each chunk by itself.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_gateway_sends_each_response_as_one_chunk() {
-    let server = Setup::new().start();
-    let client = Client::connect(&server).await;
-    for _ in 0..3 {
-        client.put("k", vec![b'v'; 1 << 20]).await.expect("acknowledged");
-    }
+async fn watch_json(server: &Server) -> BufReader<TcpStream> {
     let body = r#"{"create_request":{"key":"aw==","start_revision":1}}"#;
     let head = format!("POST /v3/watch HTTP/1.1\r\nHost: a\r\nContent-Length: {}", body.len());
     let mut socket = TcpStream::connect(server.address()).await.expect("it listens");
     socket.write_all(format!("{head}\r\n\r\n{body}").as_bytes()).await.expect("open");
-    let mut socket = BufReader::new(socket);
+    BufReader::new(socket)
+}
+
+/// Reads `count` events like Python's etcd3gw, which parses each chunk by itself.
+async fn read_chunks(mut socket: BufReader<TcpStream>, count: usize) {
     let mut read_line = async || {
         let mut line = String::new();
         in_time("a line", socket.read_line(&mut line)).await.expect("open");
@@ -190,11 +187,31 @@ async fn the_gateway_sends_each_response_as_one_chunk() {
     };
     while read_line().await != "\r\n" {}
     let mut events = 0;
-    while events < 3 {
+    while events < count {
         let len = usize::from_str_radix(read_line().await.trim_end(), 16).expect("a chunk");
         let line = read_line().await;
         assert_eq!((line.len(), &*read_line().await), (len, "\r\n"));
         let response: serde_json::Value = serde_json::from_str(&line).expect("a document");
         events += response["result"]["events"].as_array().map_or(0, Vec::len);
+    }
+}
+
+/// The stalled watchers hold more than the memory for responses. If the last one waited for that
+/// memory, the member would end their streams.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_gateway_sends_each_response_as_one_chunk_also_beside_stalled_watchers() {
+    const PUTS: usize = 8;
+    let server = Setup::new().flag(format!("--answer-memory-bytes={}", 20 * MIB)).start();
+    let client = Client::connect(&server).await;
+    let mut stalled = Vec::new();
+    for _ in 0..16 {
+        stalled.push(watch_json(&server).await);
+    }
+    for _ in 0..PUTS {
+        client.put("k", vec![b'v'; 1 << 20]).await.expect("acknowledged");
+    }
+    read_chunks(watch_json(&server).await, PUTS).await;
+    for socket in stalled {
+        read_chunks(socket, PUTS).await;
     }
 }

@@ -9,12 +9,13 @@ use futures_util::{StreamExt as _, stream};
 use http::header::{
     AUTHORIZATION, CONTENT_TYPE, HeaderMap, HeaderName, HeaderValue, WWW_AUTHENTICATE,
 };
-use http::{Method as HttpMethod, Response, StatusCode};
+use http::{Method as HttpMethod, Response, StatusCode, Version};
 use port::http::body::{Aborted, RequestBody, ResponseBody};
 use port::http::connection::{self, Connection};
 use port::http::handler::Handler as _;
 use port::http::partial_request::PartialRequest;
 use port::http::{JSON, access, answer};
+use process::memory;
 use process::spans::CallSpan;
 use rpc::Caller;
 use rpc::api::call::FORWARDED_FOR;
@@ -24,6 +25,7 @@ use rpc::api::payload::{FRAME_LEN, PIECE_BYTES, Payload};
 use rpc::api::status::{Code, Status};
 use rpc::api::streams::{Disconnected, RequestStream, ResponseStream};
 use rpc::budget::{Budget, FREE_BYTES};
+use rpc::pressure::Level;
 use tokio::sync::{mpsc, oneshot};
 
 use super::boundary::Boundary;
@@ -38,6 +40,8 @@ const LINES_AHEAD_MAX: usize = 4;
 const SHORT_JSON_BYTES_MAX: usize = 64 << 10;
 /// Reserved for each byte of events while their line is made: base64, and the names of fields.
 const JSON_BYTES_PER_BYTE: usize = 3;
+/// The events that the queue of any watch stream may hold, which no budget counts either.
+const UNRESERVED_BYTES_MAX: usize = 4 << 20;
 
 /// Returns the method for a path without its `/v3` prefix.
 fn route(path: &str) -> Option<Method> {
@@ -286,7 +290,9 @@ async fn streaming(
     let (begun, has_begun) = oneshot::channel();
     let budget = connection(head).client().responses().clone();
     let begun = Some(begun);
-    let turn = Budget::new(1);
+    // Python's etcd3gw parses each chunk of a watch as a document, and etcd sends a chunk per line.
+    let turn =
+        (method == Method::Watch && head.version == Version::HTTP_11).then(|| Budget::new(1));
     let mut out =
         Lines { serving: Rc::clone(&serving), method, shape, budget, turn, sender, begun };
     tokio::task::spawn_local(async move {
@@ -342,8 +348,9 @@ struct Lines {
     method: Method,
     shape: Shape,
     budget: Budget,
-    /// One permit, held until a large line is written: a stalled client then holds only that line.
-    turn: Budget,
+    /// Set if each line is one chunk. Its one permit is held until a large line is written, so that a
+    /// stalled client holds only that line.
+    turn: Option<Budget>,
     sender: mpsc::Sender<Result<Bytes, Aborted>>,
     /// Receives the first result of the call: a message or an error.
     begun: Option<oneshot::Sender<Result<(), Status>>>,
@@ -371,14 +378,17 @@ impl ResponseStream for Lines {
     async fn send(&mut self, payload: Payload) -> Result<(), Disconnected> {
         self.begin(Ok(()));
         self.serving.grpc_metrics().sent(self.method, payload.message_len());
-        // Python's etcd3gw parses each HTTP chunk of a watch as a document, and etcd sends one
-        // chunk per line. Only a line that could never be reserved is sent in pieces.
-        let room = payload.message_len().saturating_mul(JSON_BYTES_PER_BYTE);
-        let is_one_chunk = self.method == Method::Watch && room <= self.budget.share_max();
+        let len = payload.message_len();
+        let room = len.saturating_mul(JSON_BYTES_PER_BYTE);
+        // A line that could never be reserved is sent in pieces.
+        let turn = self.turn.as_ref().filter(|_| room <= self.budget.share_max());
+        let is_one_chunk = turn.is_some();
         let mut held = None;
-        if is_one_chunk && payload.message_len() > FREE_BYTES {
-            let turn = self.turn.reserve(1).await;
-            held = turn.zip(self.budget.reserve(room).await);
+        if let Some(turn) = turn.filter(|_| len > FREE_BYTES) {
+            let turn = turn.reserve(1).await;
+            // If each line were reserved, 200 stalled watchers of large values would hold up all others.
+            let is_reserved = len > UNRESERVED_BYTES_MAX || memory::current_level() >= Level::Low;
+            held = turn.zip(self.budget.reserve(if is_reserved { room } else { 0 }).await);
         }
         let (mut text, mut piece) = (Text::new(&self.shape, payload), "{\"result\":".to_owned());
         while !text.has_ended() {
