@@ -45,7 +45,9 @@ async fn watch(server: &Server, fragment: bool) -> JoinHandle<(usize, usize)> {
     tokio::spawn(async move {
         let (mut events, mut bytes) = (0, 0);
         loop {
-            let response = stream.message().await.unwrap().unwrap();
+            let next = stream.message();
+            let response = if fragment { in_time("a fragment", next).await } else { next.await };
+            let response = response.unwrap().unwrap();
             assert!(!response.events.is_empty() && (fragment || !response.fragment));
             events += response.events.len();
             let previous = response.events.iter().filter_map(|event| event.prev_kv.as_ref());
@@ -67,7 +69,7 @@ async fn watch_json(server: &Server) -> JoinHandle<usize> {
     let mut read_line = async move || {
         let (mut buffer, mut len) = (vec![0; 1 << 16], 0);
         loop {
-            let read = socket.read(&mut buffer).await.unwrap();
+            let read = in_time("more JSON", socket.read(&mut buffer)).await.unwrap();
             assert_ne!(read, 0, "the watch has ended");
             len += read;
             if buffer[..read].ends_with(b"}\n") {
@@ -81,14 +83,15 @@ async fn watch_json(server: &Server) -> JoinHandle<usize> {
 
 /// Makes a revision of `keys` changes of values with `bytes` each, beside three watchers.
 async fn check(server: &Server, keys: usize, bytes: usize, change: impl Future<Output = ()>) {
-    let watchers = [watch(server, false).await, watch(server, true).await];
+    let (whole, fragments) = (watch(server, false).await, watch(server, true).await);
     let json = watch_json(server).await;
     let before = server.memory().highest;
     change.await;
-    for watcher in watchers {
-        assert_eq!(in_time("all events", watcher).await.unwrap(), (keys, keys * bytes));
-    }
-    assert!(in_time("all events as JSON", json).await.unwrap() > keys * bytes / 3 * 4);
+    // The three share the server's CPU time, so only a pause counts as a failure. One message shows
+    // no progress, and has its time when the others are done.
+    assert_eq!(fragments.await.unwrap(), (keys, keys * bytes));
+    assert!(json.await.unwrap() > keys * bytes / 3 * 4);
+    assert_eq!(in_time("all events", whole).await.unwrap(), (keys, keys * bytes));
     // Time for the commit and the backup.
     tokio::time::sleep(Duration::from_secs(2)).await;
     let grown = server.memory().highest.saturating_sub(before);
