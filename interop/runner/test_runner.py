@@ -12,8 +12,8 @@ import unittest
 from main import CACHE, INTEROP
 from table import load
 
-# What is left of 65 minutes after the builds and tests of .ci/run.
-SUITE_SECONDS_MAX = 41 * 60
+# What is left of 70 minutes after the builds and tests of .ci/run.
+SUITE_SECONDS_MAX = 35 * 60
 # The times are estimates, so a group that can be split keeps this much free.
 MARGIN_SECONDS = 2 * 60
 
