@@ -174,7 +174,7 @@ impl Startup {
             (Files::Removed | Files::Vanished, _) => REMOVED_TIMEOUTS * timeout,
             (Files::Replaced, _) => REPLACED_TIMEOUTS * timeout,
             // A single round could meet another forced member just as that opens its ports.
-            (Files::Unchecked, _) => self.config.repair.listen_time,
+            (Files::Unchecked, _) => timeout,
             (Files::Empty | Files::Emptied | Files::Restored, peers)
                 if peers.has_no_cluster() && outcome.cluster.is_empty() =>
             {

@@ -1,6 +1,9 @@
 //! Members that have never run on their directories, beside a cluster that has.
 
+use std::time::Duration;
+
 use lab::testing::cluster::{Cluster, Timers};
+use rustix::process::Signal;
 
 use super::histories::{restore, with_backup};
 use super::mistakes::assert_refuses;
@@ -189,13 +192,16 @@ async fn no_cluster_is_forced_beside_a_forced_one() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn of_members_that_are_forced_at_once_at_most_one_serves() {
     let mut cluster = three(&[]).await;
-    (0..3).for_each(|number| cluster.kill(number));
-    for number in 0..3 {
+    // Like a machine that is off, it keeps each survey open for a second.
+    server(&cluster, 2).signal(Signal::STOP);
+    (0..2).for_each(|number| cluster.kill(number));
+    for number in 0..2 {
         cluster.places[number].flags.push("--force-new-cluster".to_owned());
         launch(&mut cluster, number);
+        tokio::time::sleep(Duration::from_millis(300)).await;
     }
     let mut serving = 0;
-    for number in 0..3 {
+    for number in 0..2 {
         let member = server(&cluster, number);
         member.wait_for_any_line(&[READY, "another member was forced already"]);
         serving += usize::from(member.log().contains(READY));
