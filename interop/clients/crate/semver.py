@@ -18,7 +18,7 @@ def breaks(package: str) -> set[str]:
     done = subprocess.run([f"{os.environ['BIN']}/cargo-semver-checks", "semver-checks", *options], cwd=ROOT, capture_output=True, text=True, check=False)
     print(done.stdout, done.stderr, flush=True)
     lists = re.findall(r"^--- failure .*?^Failed in:\n(.*?)(?:\n\n|\Z)", done.stdout, re.MULTILINE | re.DOTALL)
-    found = {re.sub(r",? (in file|in|at) \S+:\d+$", "", line.strip()) for lines in lists for line in lines.splitlines()}
+    found = {re.sub(r",? (previously )?(in file|in|at) \S+:\d+$", "", line.strip()) for lines in lists for line in lines.splitlines()}
     assert "Summary" in done.stderr and bool(found) == bool(done.returncode), f"the check of {package} has not finished"
     return found
 
