@@ -173,7 +173,8 @@ impl Startup {
             }
             (Files::Removed | Files::Vanished, _) => REMOVED_TIMEOUTS * timeout,
             (Files::Replaced, _) => REPLACED_TIMEOUTS * timeout,
-            // A single round could meet another forced member just as that opens its ports.
+            // Only a forced member asks with such files. One round is too few: another forced
+            // member drops its connections between the survey and the opening of its data.
             (Files::Unchecked, _) => timeout,
             (Files::Empty | Files::Emptied | Files::Restored, peers)
                 if peers.has_no_cluster() && outcome.cluster.is_empty() =>

@@ -40,7 +40,8 @@ const LINES_AHEAD_MAX: usize = 4;
 const SHORT_JSON_BYTES_MAX: usize = 64 << 10;
 /// Reserved for each byte of events while their line is made: base64, and the names of fields.
 const JSON_BYTES_PER_BYTE: usize = 3;
-/// The events that the queue of any watch stream may hold, which no budget counts either.
+/// A watch line with fewer bytes of events needs no reservation, unless memory is low. The queue of
+/// each watch stream may hold as much without one.
 const UNRESERVED_BYTES_MAX: usize = 4 << 20;
 
 /// Returns the method for a path without its `/v3` prefix.

@@ -96,7 +96,8 @@ impl Starter<'_> {
                     let options = node::Config { unix_ms: unix_ms(), ..options };
                     let (disk, now) = (self.disk, Now(self.origin.elapsed()));
                     let open = || Node::start(disk, options, now);
-                    // A large store takes longer to open than a second forced member asks.
+                    // Opening a large store takes seconds. A second forced member would take
+                    // silence during that time for a dead peer, and form another cluster.
                     let opened = if is_forced {
                         self.process.open(&config, &startup, open)?
                     } else {

@@ -102,7 +102,7 @@ impl Process<'_> {
         step.map_err(start_failed)?.map_err(start_failed)
     }
 
-    /// Runs `open`, and meanwhile goes on giving the answer of `startup` to other members.
+    /// Runs `open`, and meanwhile answers the surveys of other members.
     pub(crate) fn open<T: Send>(
         &self,
         config: &Config,
