@@ -56,6 +56,7 @@ struct SharedCluster {
     split_watch: OnceLock<SplitWatch>,
     awaits_hashes: AtomicBool,
     difference: OnceLock<Difference>,
+    restored_at: Option<Now>,
 }
 
 #[derive(Debug, Default)]
@@ -115,6 +116,16 @@ impl SharedStatus {
         let health = SharedHealth { sites, ..SharedHealth::default() };
         let cluster = SharedCluster { id: cluster, ..SharedCluster::default() };
         Self { member, cluster, health, finished_compaction: AtomicI64::new(-1), ..Self::default() }
+    }
+
+    /// Records that the member starts on a restored directory for the first time.
+    pub(crate) fn set_restored_at(&mut self, now: Now) {
+        self.cluster.restored_at = Some(now);
+    }
+
+    /// Returns when the member has started, if that was its first start after a restore.
+    pub fn restored_at(&self) -> Option<Now> {
+        self.cluster.restored_at
     }
 
     pub(crate) fn publish(&self, state: StatusUpdate) {

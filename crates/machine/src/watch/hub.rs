@@ -18,7 +18,7 @@ use super::deliver::Scratch;
 use super::index::Index;
 use super::span::Span;
 use super::watcher::{Flags, State, Watcher};
-use super::{EventBatch, History};
+use super::{EventBatch, FutureStart, History};
 use crate::Pin;
 
 /// The bounds of a hub.
@@ -150,20 +150,6 @@ pub struct Hub {
     pub(super) stats: Stats,
 }
 
-/// Returns whether a watcher has its start revision from a history that this store does not have.
-///
-/// A forced start raises the revision from 500 to 9,000,000,500, and a client watches from there.
-/// The operator then restores a snapshot of revision 400. The client would wait for years, and
-/// miss every change. So the client is told of a compaction, and lists again.
-///
-/// No store reaches the highest revisions. Watchers that want no events start there: etcd's
-/// `grpc-proxy` takes the end of such a watcher for the loss of the leader.
-fn is_of_lost_history(start: i64, current: i64) -> bool {
-    const AHEAD_MAX: i64 = 100_000_000;
-    const UNREACHABLE: i64 = 1 << 52;
-    (current.saturating_add(AHEAD_MAX + 1)..UNREACHABLE).contains(&start)
-}
-
 impl Hub {
     /// Makes a hub without streams. The first batch to publish begins with revision `current` + 1.
     pub fn new(options: Options, current: i64) -> Self {
@@ -218,12 +204,23 @@ impl Hub {
         request: &WatchCreateRequest,
         history: &impl History,
     ) -> Option<i64> {
+        self.create_with(stream, request, FutureStart::Expected, history)
+    }
+
+    /// Like [`Hub::create`], with another meaning of a start revision in the `future`.
+    pub fn create_with(
+        &mut self,
+        stream: StreamId,
+        request: &WatchCreateRequest,
+        future: FutureStart,
+        history: &impl History,
+    ) -> Option<i64> {
         // Read before the watcher exists, so that it misses no later change.
         let current = history.current();
         match self.try_create(stream, request, current) {
             Ok(watch_id) => {
                 let slot = self.streams[stream.0 as usize].watchers[&watch_id];
-                if is_of_lost_history(request.start_revision, current) {
+                if future.has_lost(request.start_revision, current) {
                     self.push(stream, watch_id, current, Body::Created);
                     self.cancel_compacted(slot, current);
                 } else {

@@ -18,6 +18,7 @@
 mod answer;
 mod catch_up;
 mod deliver;
+mod future_start;
 mod history;
 mod hub;
 mod index;
@@ -35,6 +36,7 @@ mod tests;
 pub use crate::mvcc::event::{Event, EventBatch, EventKind, Omitted};
 pub use answer::{Answer, Body, Delivered, Events, Header, NO_WATCH, Part, Refused};
 pub use catch_up::{CatchUp, CatchUpDone};
+pub use future_start::FutureStart;
 pub use history::{History, HistoryBounds, HistoryPiece};
 pub use hub::{Hub, Options, Stats, StreamId, StreamStats};
 pub use long::{EventPager, LongEvents};

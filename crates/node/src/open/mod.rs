@@ -200,7 +200,10 @@ fn open(disk: &Arc<dyn Disk>, config: &Config, now: Now) -> Result<Opened, Start
     let raise = Raise::pending(&recovered, next.identity.member);
     let (identity, start) = (next.identity, recovered.start);
     let mut label = with_orders(label, &next, config);
-    let status = role::status(disk, config, identity, forms, now)?;
+    let mut status = role::status(disk, config, identity, forms, now)?;
+    if is_restored {
+        status.set_restored_at(now);
+    }
     let options = consensus::Options {
         id: identity.member,
         election_ticks: config.raft.election_ticks as usize,

@@ -3,7 +3,7 @@
 //! The hub is fed with the node's event batches ([`crate::Services::deliver`]) and wakes the streams that have something to send.
 //! History for watchers that lag behind is read on blocking threads, one piece at a time.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::future::poll_fn;
 use std::net::IpAddr;
@@ -40,6 +40,7 @@ use rights::{Rights, V2Sight, is_of_v2, recheck};
 use crate::fault_injection::{Planted, is_planted};
 
 mod long;
+mod lost_history;
 mod progress;
 mod rights;
 
@@ -306,6 +307,8 @@ pub(crate) fn subscribe(
 struct OpenStream {
     watches: Rc<Watches>,
     id: StreamId,
+    /// Whether the member has caught up for the creation that comes next.
+    has_caught_up: Cell<bool>,
 }
 
 impl OpenStream {
@@ -320,7 +323,7 @@ impl OpenStream {
         let id = state.hub.open_stream();
         state.streams.insert(id, None);
         note_stats(context, &state);
-        Self { watches: Rc::clone(watches), id }
+        Self { watches: Rc::clone(watches), id, has_caught_up: Cell::new(false) }
     }
 
     fn assign(&self, client: &Client) {
@@ -393,6 +396,11 @@ impl OpenStream {
                 {
                     return self.postpone(message).map(Some);
                 }
+                let context = &self.watches.context;
+                if !self.has_caught_up.take() && lost_history::is_in_doubt(context, &create) {
+                    self.has_caught_up.set(true);
+                    return Ok(Some(lost_history::catch_up(Rc::clone(context), message)));
+                }
                 let subscriber = rights::check(&self.watches.context, permit, &create);
                 // A client that is about to log in and resume must not get a refusal first.
                 if subscriber.is_err() {
@@ -410,7 +418,8 @@ impl OpenStream {
                 count(&self.watches.context, permit.caller(), "Watch", measured, || &create.key);
                 self.change(|state, id| match subscriber {
                     Ok(subscriber) => {
-                        let watcher = state.hub.create(id, &create, &state.reader);
+                        let future = lost_history::future_start(context);
+                        let watcher = state.hub.create_with(id, &create, future, &state.reader);
                         state.rights.add(id, watcher, subscriber);
                     }
                     Err(refused) => state.hub.refuse(id, refused, &state.reader),

@@ -2,13 +2,16 @@
 
 use std::path::Path;
 use std::process::Command;
+use std::time::Duration;
 
 use lab::testing::client::Client;
 use lab::testing::cluster::Cluster;
 use lab::testing::ctl::Ctl;
 use lab::testing::proxy::until;
 use lab::testing::server::{Setup, run_to_end};
-use proto::etcdserverpb::{MemberAddRequest, RangeRequest};
+use lab::testing::watch::open_watch;
+use proto::etcdserverpb::{MemberAddRequest, RangeRequest, WatchCreateRequest, WatchResponse};
+use rustix::process::Signal;
 use tempfile::TempDir;
 
 const FORCE: &str = "--force-new-cluster";
@@ -83,6 +86,53 @@ async fn members_that_are_restored_separately_or_join_later_agree() {
     check_above(&cluster.client(0).await, seen).await;
     join(&mut cluster, 2).await;
     assert_eq!(count(&cluster.client(2).await, "saved").await, 20);
+}
+
+/// Returns the first response after the creation of a watcher of `key`, once `client` has put it.
+async fn resumed(client: &Client, start_revision: i64) -> WatchResponse {
+    let request = WatchCreateRequest { key: "key".into(), start_revision, ..Default::default() };
+    let mut watch = open_watch(client, request).await;
+    for _ in 0..2 {
+        client.put("key", "new").await.expect("acknowledged");
+    }
+    watch.message().await.expect("the stream stays").expect("a response")
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_watcher_from_an_earlier_restore_for_several_members_lists_again() {
+    let (mut cluster, folder) = (Cluster::planned(3), TempDir::new().expect("a directory"));
+    let (file, old) = (folder.path().join("saved"), Setup::new().start());
+    let client = Client::connect(&old).await;
+    let next = write(&client, "saved").await + 1;
+    assert_eq!(resumed(&client, next + 1).await.events.len(), 1, "it waits, as on etcd");
+    Ctl::at(old.url()).ok(&format!("snapshot save {}", file.display()));
+    let restore_all = |cluster: &mut Cluster| {
+        (0..3).for_each(|member| restore(cluster, (member, 3), &file).expect("restored"));
+        cluster.run_all();
+    };
+    restore_all(&mut cluster);
+    let seen = write(&cluster.client(0).await, "lost").await;
+    (0..3).for_each(|member| lose(&mut cluster, member));
+    restore_all(&mut cluster);
+    for member in 0..3 {
+        assert!(resumed(&cluster.client(member).await, seen + 1).await.compact_revision > 0);
+    }
+    assert!(resumed(&client, seen + 1).await.compact_revision > 0, "far ahead of any store");
+
+    // A member that only lags behind its client cancels nothing.
+    let leader = cluster.wait_for_leader().await;
+    let (writer, reader) = (cluster.client(leader).await, cluster.client((leader + 1) % 3).await);
+    let follower = cluster.places[(leader + 1) % 3].server.as_ref().expect("it runs");
+    for _ in 0..10 {
+        follower.signal(Signal::STOP);
+        let next = write(&writer, "later").await + 1;
+        let resume = async {
+            tokio::time::sleep(Duration::from_millis(20)).await;
+            follower.signal(Signal::CONT);
+        };
+        let (response, ()) = tokio::join!(resumed(&reader, next), resume);
+        assert_eq!(response.compact_revision, 0);
+    }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
