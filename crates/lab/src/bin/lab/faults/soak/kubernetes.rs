@@ -17,6 +17,8 @@ const OBJECTS: [&str; 3] = ["--objects", "--keys=5000", "--value-bytes=4500"];
 pub(super) struct Kubernetes {
     binary: PathBuf,
     flags: Vec<String>,
+    /// The prefix of all objects.
+    pub(super) prefix: String,
 }
 
 /// The requests of one load.
@@ -37,11 +39,12 @@ impl Kubernetes {
             certificates::client_flags(cluster.certificates.as_ref().context("no certificates")?)
                 .to_vec();
         flags.extend([format!("--endpoints={}", urls.join(",")), "--user=root:root".to_owned()]);
-        let mut this = Self { binary: cluster.members[0].software.binary().to_owned(), flags };
+        let binary = cluster.members[0].software.binary().to_owned();
+        let mut this = Self { binary, flags, prefix: String::new() };
         let report = this.bench(&["fill", "--keep", "--clients=2", "--command-timeout=1m"]).await?;
         let prefix = report["prefix"].as_str().context("bench reports no prefix")?;
         this.flags.extend([format!("--reuse={prefix}"), format!("--rate={rate}")]);
-        Ok(this)
+        Ok(Self { prefix: prefix.to_owned(), ..this })
     }
 
     /// Runs the load without its compactions, which would remove history that the checks need.

@@ -5,6 +5,8 @@
 
 mod backup;
 mod kubernetes;
+mod limits;
+mod repeaters;
 mod resources;
 mod stalls;
 
@@ -27,6 +29,7 @@ use tokio::time::{sleep, sleep_until};
 
 use self::backup::Backup;
 use self::kubernetes::Kubernetes;
+use self::repeaters::{EarlyFailure, Repeaters};
 use self::resources::Resources;
 use super::brief::Fault;
 use super::{CALM, MEMBERS, Run, SETTLE_TIMEOUT, users};
@@ -57,7 +60,7 @@ const REJOINING: usize = MEMBERS - 1;
 const REJOIN_TIMEOUT: Duration = Duration::from_secs(90);
 /// A member may refuse to rejoin by itself more often within a day. After that, an operator must replace it.
 const AUTOMATIC_REJOINS_MAX: usize = 3;
-/// Where members require client certificates. Each has a network namespace of its own.
+/// Where members serve clients over TLS. Each has a network namespace of its own.
 const TLS_PORT: u16 = 2443;
 
 /// The fault of a round.
@@ -88,6 +91,15 @@ impl Disruption {
         Fault::OF_MEMBERS.map(Self::Brief).into_iter().chain(own).collect()
     }
 
+    fn early_failure(self) -> EarlyFailure {
+        match self {
+            Self::Brief(Fault::LeaderKilled) | Self::EmptyDisk | Self::EmptyDiskAndReplacement => {
+                EarlyFailure::Unknown
+            }
+            _ => EarlyFailure::NotApplied,
+        }
+    }
+
     fn name(self) -> String {
         match self {
             Self::Brief(fault) => return fault.to_string(),
@@ -111,6 +123,7 @@ async fn soak(options: &Options, directory: &Path) -> Result<()> {
     let backup = Backup::new(directory)?;
     let mut run = start(options, &backup, directory).await?;
     let kubernetes = Kubernetes::fill(&run.cluster, options.rate).await?;
+    limits::set(&run.cluster.members[0].api, &kubernetes.prefix).await?;
     stalls::watch();
     let (started, mut resources, mut left) = (Instant::now(), Resources::default(), Vec::new());
     let mut outcome = Ok(());
@@ -140,8 +153,10 @@ async fn start(options: &Options, backup: &Backup, directory: &Path) -> Result<R
     let mut cluster = Cluster::new(Network::switched(MEMBERS + 1)?, directory, None);
     cluster.use_peer_tls(MEMBERS + 1)?;
     let files = cluster.certificates.clone().context("no certificates")?;
-    cluster.flags.extend(certificates::flags(&files, "--"));
-    cluster.flags.extend(["--client-cert-auth".to_owned(), users::flag(directory)?]);
+    // Members refuse to require client certificates beside the plain port of the checked clients.
+    let tls = certificates::flags(&files, "--").into_iter();
+    cluster.flags.extend(tls.filter(|flag| !flag.starts_with("--trusted-ca-file")));
+    cluster.flags.push(users::flag(directory)?);
     // At the default cost, a login under this load would outlast its timeout.
     cluster.flags.push("--bcrypt-cost=4".to_owned());
     // A voter rejoins as a learner, beside the replica.
@@ -200,6 +215,9 @@ impl Run {
             api.call(api.kv().delete_range(old)).await?.header.unwrap_or_default().revision;
         let apis = [self.cluster.endpoints(&[]), self.cluster.endpoints(&self.proxies)].concat();
         let load = self.start_load_at(&apis).await?;
+        let prefix = format!("register/repeated/{}/", self.rounds);
+        let repeaters = Repeaters::start(&apis, &prefix, disruption.early_failure());
+        limits::fill(&api, self.rounds).await?;
         let fault = async {
             sleep(FAULT_START).await;
             api.compact(revision).await?;
@@ -210,9 +228,11 @@ impl Run {
         ensure!(calm.errors.is_empty(), "without a fault: {}", calm.errors.join("; "));
         let (requests, ()) = tokio::try_join!(kubernetes.load(DISRUPTED_TIME), fault)?;
         ensure!(requests.succeeded > 0, "no request succeeded: {}", requests.errors.join("; "));
+        let repeated = repeaters.check(&api).await?;
         self.check_load(load, false).await?;
+        limits::check(&apis, self.rounds).await?;
         workspace::say(&format!(
-            "round {}: {}; {} of Kubernetes' requests succeeded, {} failed",
+            "round {}: {}; {} of Kubernetes' requests succeeded, {} failed; {repeated} puts were repeated",
             self.rounds,
             disruption.name(),
             calm.succeeded + requests.succeeded,
