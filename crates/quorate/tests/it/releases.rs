@@ -32,6 +32,8 @@ const DIRECTORY: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/testdata/releases"
 const LAST_VALUE: &str = "only in the write-ahead log";
 /// Keeps everything that is written from then on out of the backend.
 const NO_COMMITS: &str = "--backend-batch-interval=1h";
+/// The beginning of a dictionary of zstd.
+const DICTIONARY_MAGIC: [u8; 4] = 0xEC30_A437_u32.to_le_bytes();
 const PASSWORD: &str = "secret";
 
 fn setup(data: &Path) -> Setup {
@@ -95,7 +97,9 @@ async fn record(release: &Path, signal: Signal) {
     let backup = format!("--backup-url=file://{}", store.path().display());
     let mut server = setup(data.path()).flag(&backup).start();
     let client = Client::connect(&server).await;
+    write_compressed(&client).await;
     write_history(&client).await;
+    put(&client, "\0quorate/prefix/key/", r#"{"bytes":1000000,"keys":100}"#, 0).await;
     write_v2_nodes(&server).await;
     add_users(&client).await;
     change_members(&client).await;
@@ -117,6 +121,7 @@ async fn record(release: &Path, signal: Signal) {
     let database = std::fs::read(data.path().join("member/snap/db")).expect("readable");
     let is_there = database.windows(LAST_VALUE.len()).any(|part| part == LAST_VALUE.as_bytes());
     assert_eq!(is_there, signal == Signal::TERM, "whether the last writes are in the backend");
+    assert!(database.windows(4).any(|part| part == DICTIONARY_MAGIC), "no dictionary");
     for checkpoint in ["db.index", "db.sums"] {
         assert!(data.path().join("member/snap").join(checkpoint).exists(), "{checkpoint}");
     }
@@ -142,6 +147,24 @@ async fn put(client: &Client, key: &str, value: &str, lease: i64) {
         ..PutRequest::default()
     };
     client.kv().put(put).await.expect("acknowledged");
+}
+
+/// Leaves a value that is compressed with a dictionary.
+async fn write_compressed(client: &Client) {
+    let object = |number: usize| {
+        format!(r#"{{"kind":"Pod","name":"web-{number}","image":"registry.example.com/web"}}"#)
+    };
+    // A dictionary is trained on the first 2 MiB. Each compaction waits for a commit.
+    for round in 0..40 {
+        let mut revision = 0;
+        for number in 0..25 {
+            let value: String = (0..60).map(|part| object(round * number + part)).collect();
+            revision = client.put("object", value).await.expect("acknowledged");
+        }
+        let compact = CompactionRequest { revision, physical: true };
+        client.kv().compact(compact).await.expect("compacted");
+    }
+    put(client, "object", &(0..6).map(object).collect::<String>(), 0).await;
 }
 
 /// Leases, keys with several versions, deleted ones, and a compaction.
