@@ -150,7 +150,7 @@ def learner(name, etcd):
 def with_received_snapshot(name, etcd):
     """A crash between receiving a leader's database and installing it."""
     cluster = Cluster(name, 3)
-    experimental = "experimental-" if "3.5" in name else ""
+    experimental = "experimental-" if etcd[0].name == "etcd-3.5" else ""
     short = ["--snapshot-count=10", f"--{experimental}snapshot-catchup-entries=5"]
     cluster.start(etcd, *short)
     fill(cluster)
