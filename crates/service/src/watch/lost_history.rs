@@ -1,9 +1,10 @@
 //! Finds the watchers that have their start revision from before a restore.
 //!
 //! Members that restore separately have only the file in common, so two restores of one snapshot
-//! begin at the same revision. Suppose that a client has seen revision 1,000,000,500 after the first
-//! restore, and resumes at 1,000,000,020 after the second. Like any watcher of a future revision, it
-//! would wait, and miss 480 changes. A restore by etcd's tool has the same effect the first time.
+//! begin at the same revision. Suppose that a client has seen revision 1,000,000,500 after the
+//! first restore, and resumes when the second has reached 1,000,000,020. Like any watcher of a
+//! future revision, the client would wait, and miss 480 changes. A restore by etcd's tool has the
+//! same effect the first time.
 //!
 //! So while clients return to a restored member, a future revision counts as one of a lost history.
 
@@ -30,7 +31,7 @@ pub(super) fn future_start(context: &Context) -> FutureStart {
 }
 
 /// Returns whether the hub would cancel the watcher, although this member may only lag behind.
-pub(super) fn is_in_doubt(context: &Context, watcher: &WatchCreateRequest) -> bool {
+pub(super) fn is_uncertain(context: &Context, watcher: &WatchCreateRequest) -> bool {
     let (start, current) = (watcher.start_revision, context.reader().revision());
     future_start(context).has_lost(start, current)
         && !FutureStart::Expected.has_lost(start, current)

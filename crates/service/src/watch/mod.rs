@@ -397,7 +397,7 @@ impl OpenStream {
                     return self.postpone(message).map(Some);
                 }
                 let context = &self.watches.context;
-                if !self.has_caught_up.take() && lost_history::is_in_doubt(context, &create) {
+                if !self.has_caught_up.take() && lost_history::is_uncertain(context, &create) {
                     self.has_caught_up.set(true);
                     return Ok(Some(lost_history::catch_up(Rc::clone(context), message)));
                 }

@@ -1,4 +1,4 @@
-//! Clients that repeat a put after `Unavailable`, as Node's etcd3 does. No put may be applied twice.
+//! Clients that repeat a put after `Unavailable`, as Node's etcd3 does. No put may apply twice.
 //!
 //! The version of a key counts the puts that were applied. A put that has waited for the request
 //! timeout, or that fails in a round with a crash, may still be applied. Its client does not repeat
