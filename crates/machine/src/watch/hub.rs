@@ -207,7 +207,7 @@ impl Hub {
         self.create_with(stream, request, FutureStart::Expected, history)
     }
 
-    /// Like [`Hub::create`], with another meaning of a start revision in the `future`.
+    /// Like [`Hub::create`]. `future` decides whether a watcher of a future revision is canceled.
     pub fn create_with(
         &mut self,
         stream: StreamId,

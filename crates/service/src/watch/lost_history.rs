@@ -19,7 +19,7 @@ use rpc::future::LocalFuture;
 use super::CREATION_PAUSE;
 use crate::context::Context;
 
-/// The time in which the clients of the former cluster return. Those of gRPC try every two minutes.
+/// The time in which the clients of the former cluster reconnect. gRPC backs off for two minutes.
 const RETURN_TIME: Duration = Duration::from_hours(1);
 
 /// Returns what a start revision in the future means at this member.
@@ -37,7 +37,8 @@ pub(super) fn is_uncertain(context: &Context, watcher: &WatchCreateRequest) -> b
         && !FutureStart::Expected.has_lost(start, current)
 }
 
-/// Yields `creation` when this member has each revision that the client can have seen at another.
+/// Yields `creation` after a read index. The member then has each revision that the client can have
+/// seen at another member.
 pub(super) fn catch_up(context: Rc<Context>, creation: Bytes) -> LocalFuture<Bytes> {
     Box::pin(async move {
         while context.read_index().await.is_err() {

@@ -307,7 +307,7 @@ pub(crate) fn subscribe(
 struct OpenStream {
     watches: Rc<Watches>,
     id: StreamId,
-    /// Whether the member has caught up for the creation that comes next.
+    /// Whether the postponed creation has had its read index, so that it needs no second one.
     has_caught_up: Cell<bool>,
 }
 
