@@ -108,7 +108,11 @@ def test_each_restore_of_three_members_raises_the_revision():
         seen = content(cluster)["revision"]
         cluster.remove()
     # The file has the higher raise, so the restore needs no flag.
-    cluster.restore(UTL, restored(url, "--to-revision=2")["output"], [])
+    file = restored(url, "--to-revision=2")["output"]
+    usual = ["--data-dir=refused", "--bump-revision=1000000000", "--mark-compacted"]
+    assert "needs at least 4000000000" in refused("utl", "snapshot", "restore", file, *usual)
+    assert not (WORK / "refused").exists()
+    cluster.restore(UTL, file, [])
     cluster.start([OURS])
     assert content(cluster)["revision"] > seen
     cluster.remove()

@@ -124,6 +124,7 @@ pub(crate) fn run(invocation: &Invocation) -> Result<(), Failure> {
     let database = database.or_else(|failure| check_digest().and(Err(failure)))?;
     check_has_state(snapshot, &database)?;
     let revision_bump = if values.is_set(BUMP_REVISION.name) {
+        check_bump(&database, given_bump)?;
         given_bump
     } else {
         safe_bump(&database, &cluster).map_err(|fault| Failure::new(ERROR, fault))?
@@ -172,6 +173,27 @@ fn check_has_state(file: &Path, database: &Database) -> Result<(), Failure> {
     let text = format!(
         "{} is empty: its member has applied nothing to it. After a promotion, the earlier data is in member.before-*/snap/db, beside `member` or in it",
         file.display()
+    );
+    Err(Failure::new(ERROR, text))
+}
+
+/// Refuses a raise that is too small for a file of `backup restore`.
+///
+/// Scripts for etcd always pass a billion. If the backup has revision 1,000,000,017 from an earlier
+/// restore, such a script would begin at 1,000,000,004, and watchers would miss the changes between.
+/// The raise is not corrected, because etcd's tool may restore other members with the same flags.
+fn check_bump(snapshot: &Database, bump: i64) -> Result<(), Failure> {
+    let failed = |fault: Fault| Failure::new(ERROR, fault);
+    let revision_min = snapshot.restored_revision_min().map_err(failed)?;
+    let bump_min = revision_min.saturating_sub(snapshot.last_revision().map_err(failed)?);
+    // An exact copy is for reading old revisions.
+    if bump == 0 || bump >= bump_min {
+        return Ok(());
+    }
+    let text = format!(
+        "--bump-revision {bump} could use revisions again that clients have seen: this file's \
+         backup needs at least {bump_min}. Remove --bump-revision and --mark-compacted, or give \
+         that number, for all members"
     );
     Err(Failure::new(ERROR, text))
 }
