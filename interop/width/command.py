@@ -18,7 +18,7 @@ import time
 import catalog
 import costs
 import report
-from measure import Run
+from measure import Run, Stopped
 from programs import ETCD, INTEROP, Programs
 from results import Quantity, Results
 from rows import ROWS
@@ -104,12 +104,11 @@ def measure(run: Run) -> None:
     for name in list(os.environ):
         if name.startswith(("ETCD_", "ETCDCTL_")) or name.lower().endswith("_proxy"):
             del os.environ[name]
-    # An exception, so that the servers are stopped.
     for number in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):
-        signal.signal(number, signal.default_int_handler)
+        signal.signal(number, run.stop)
     print(f"{run.subject.version} beside {run.reference.version}. The results go to {run.path}.", flush=True)
     unfinished = set(run.results.unfinished)
-    with contextlib.suppress(KeyboardInterrupt):
+    with contextlib.suppress(Stopped):
         run.measure([row for row in ROWS if row.name in unfinished])
     print()
 

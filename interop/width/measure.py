@@ -9,7 +9,7 @@ import shutil
 import tempfile
 import threading
 import time
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 
 import costs
 import report
@@ -27,11 +27,15 @@ class RowError(Exception):
         self.is_unsupported = is_unsupported
 
 
+class Stopped(Exception):
+    """A signal has asked the run to end."""
+
+
 class Pair:
     """Both sides, and a thread for each."""
 
-    def __init__(self, reference: Side, subject: Side, threads: concurrent.futures.Executor) -> None:
-        self.reference, self.subject, self._threads = reference, subject, threads
+    def __init__(self, reference: Side, subject: Side, threads: concurrent.futures.Executor, is_stopped: Callable[[], bool]) -> None:
+        self.reference, self.subject, self._threads, self._is_stopped = reference, subject, threads, is_stopped
 
     def set_up(self, fixture: Fixture) -> None:
         self._on_both(fixture.set_up)
@@ -56,7 +60,10 @@ class Pair:
     def _on_both(self, step: Step, *, is_subject_first: bool = False) -> None:
         sides = [self.subject, self.reference] if is_subject_first else [self.reference, self.subject]
         futures = {side: self._threads.submit(step, side) for side in sides}
-        concurrent.futures.wait(futures.values())
+        while concurrent.futures.wait(futures.values(), timeout=0.2).not_done and not self._is_stopped():
+            pass
+        if self._is_stopped():
+            raise Stopped
         # The subject is first, so that a feature that the reference lacks does not hide a failure.
         if error := futures[self.subject].exception():
             raise RowError(f"the subject: {type(error).__name__}: {error}")
@@ -70,6 +77,11 @@ class Run:
     def __init__(self, subject: Programs, reference: Programs, work: pathlib.Path, results: Results, path: pathlib.Path) -> None:
         self.subject, self.reference, self.work, self.results, self.path = subject, reference, work, results, path
         self._began = time.monotonic() - results.seconds
+        self._is_stopped = False
+
+    def stop(self, *_signal: object) -> None:
+        """A handler of signals. It raises nothing, because a destructor would swallow the exception, and a cleanup be cut short."""
+        self._is_stopped = True
 
     def measure(self, rows: Sequence[Row]) -> None:
         self.results.save(self.path)
@@ -110,7 +122,7 @@ class Run:
             # Stopping the sides ends their threads. The second stop is for a process that a thread was just starting.
             for step in reference.stop, subject.stop, threads.shutdown, reference.stop, subject.stop:
                 cleanup.callback(step)
-            yield Pair(reference, subject, threads)
+            yield Pair(reference, subject, threads, lambda: self._is_stopped)
 
     def _record(self, figures: list[Figure]) -> None:
         self.results.figures += figures
