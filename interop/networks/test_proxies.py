@@ -264,3 +264,7 @@ def test_jobs_keep_their_locks_through_proxy_of_etcd() -> None:
     for ttl, job in jobs.items():
         _, errors = job.communicate()
         assert job.returncode == 0 and not errors, f"--ttl={ttl}: {errors}"
+    # A job that abandons its stream loses its lock only now and then, so the streams are counted.
+    with urllib.request.urlopen(f"http://127.0.0.1:{PORT}/proxy/metrics") as response:
+        [streams] = [line.split()[-1] for line in response if line.startswith(b'grpc_server_started_total{grpc_method="LeaseKeepAlive"')]
+    assert int(streams) == len(jobs), streams
