@@ -30,9 +30,12 @@ const ANSWERS_MAX: usize = 16;
 /// frozen leader, but passes a new request on to the successor. The first request of a stream has
 /// no timeout, so that a slow member can still answer.
 const RESPONSE_TIMEOUT_MIN: Duration = Duration::from_millis(2500);
-/// etcd's proxy holds a response for a third of the TTL and up to 0.5 s, so the wait is longer by
-/// this. A stream that is abandoned just before the proxy answers loses all its open renewals, and
-/// the next stream can wait as long again: 5 s without a confirmation for a lease of 6 s.
+/// etcd's proxy responds when its own client next renews the lease, which can be 0.5 s after the
+/// renewal is due. This is that delay and a margin.
+///
+/// The wait for a response has to include it. A stream that is abandoned just before the proxy
+/// responds loses all its open renewals, and the next stream can wait as long again: 5 s without a
+/// confirmation for a lease of 6 s.
 const PROXY_DELAY_MAX: Duration = Duration::from_secs(1);
 /// The rate of renewals while a response is missing. More would pile up at a slow member.
 const REPEATS_PER_TTL: u32 = 5;
@@ -168,8 +171,9 @@ impl Renewal {
         loop {
             let rate = if open.is_empty() { self.renewals_per_ttl.get() } else { REPEATS_PER_TTL };
             let due = known_ttl.map(|ttl| last_sent + ttl / rate);
-            let timeout =
-                known_ttl.map(|ttl| (ttl / 3 + PROXY_DELAY_MAX).max(RESPONSE_TIMEOUT_MIN));
+            let timeout = known_ttl.map(|ttl| {
+                (ttl / RENEWALS_PER_TTL.get() + PROXY_DELAY_MAX).max(RESPONSE_TIMEOUT_MIN)
+            });
             let abandon_at = open.front().zip(timeout).map(|(sent, timeout)| *sent + timeout);
             tokio::select! {
                 answer = answers.message() => {
