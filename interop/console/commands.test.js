@@ -88,6 +88,9 @@ suite("commands", { concurrency: 3 }, () => {
         found.push(...page.changes.map((change) => change.revision));
       }
       assert.deepEqual([found, page.compacted], [expected, "120"]);
+      assert.match(await cluster.ctl("history", "a/none"), /^No changes in the revisions 120 to 699\./);
+      assert.match(await cluster.ctl("history", "a/rare", "--rev=100"), /^The history before revision 120 is compacted/);
+      assert.match((await cluster.run("export", "a/", "--rev=100")).err, /Only a snapshot or a backup/);
       if (program !== ETCD) continue;
       assert.match(await cluster.ctl("history", "a/rare"), /-600\n {4}\+650.*No member reports the times/s);
       for (const command of ["du", "top"]) assert.match((await cluster.run(command)).err, /m1: etcd does not report this/);

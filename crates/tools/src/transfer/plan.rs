@@ -75,7 +75,8 @@ fn explained(error: client::Error) -> Failure {
     if error.is_compacted() {
         return Failure::new(
             ERROR,
-            "the revision that was being read is compacted; run the command again, without --rev",
+            "the revision that was being read is compacted. Only a snapshot or a backup can still \
+             have its keys. For today's keys, run the command again without --rev",
         );
     }
     error.into()

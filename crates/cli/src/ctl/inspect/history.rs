@@ -141,10 +141,13 @@ async fn undo(cluster: &Cluster, query: &Query, page: &Page, calls: &[Call]) -> 
 }
 
 fn text(History { page, calls, undo }: &History) -> String {
-    let changes = if page.changes.is_empty() {
-        "No changes.".to_owned()
-    } else {
-        page.changes.iter().map(change).collect()
+    let first_searched = page.older.map(|last| Revision(last.0 + 1)).or(page.compacted);
+    let Revision(until) = page.until;
+    let changes = match first_searched {
+        _ if !page.changes.is_empty() => page.changes.iter().map(change).collect(),
+        None => "No changes.".to_owned(),
+        Some(Revision(first)) if first > until => String::new(),
+        Some(Revision(first)) => format!("No changes in the revisions {first} to {until}."),
     };
     let call = |call: &Call| {
         let deleted =
