@@ -3,7 +3,7 @@
 import shutil
 
 from backups import FAST, age, backed_up, backup, content, directory, key_file, settle
-from clusters import OURS, WORK, Cluster, fill
+from clusters import OURS, WORK, Cluster, eventually, fill
 
 
 def refusal(cluster, *options, member=0):
@@ -94,6 +94,18 @@ def test_turning_encryption_on_leaves_the_backup_valid():
     url, key = directory(), key_file()
     backed_up(url).stop()
     backed_up(url, key).stop()
+    assert [bool(chain["lastGood"]) for chain in backup("verify", url, key)["chains"]] == [True, True]
+
+
+def test_a_founder_without_the_key_uploads_no_plain_text():
+    url, key = directory(), key_file()
+    cluster = Cluster("forgetful", 3)
+    cluster.launch([OURS], f"--backup-url={url}", FAST, member=2)
+    cluster.start([OURS], f"--backup-url={url}", FAST, key, members=[0, 1])
+    cluster.ctl("put", "secret", "value")
+    eventually("it names the cause", lambda: "uploads nothing without --backup-key-file" in cluster.log(2).read_text())
+    for member in 0, 1:
+        settle(cluster, member)
     assert [bool(chain["lastGood"]) for chain in backup("verify", url, key)["chains"]] == [True, True]
 
 

@@ -26,6 +26,10 @@ pub struct Keys(pub(super) Vec<Key>);
 pub(super) struct Key([u8; 32]);
 
 impl Keys {
+    pub(crate) fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
     /// Reads the key file at `path`, if there is one.
     pub fn read(path: Option<&Path>) -> Result<Self, Error> {
         let Some(path) = path else { return Ok(Self::default()) };

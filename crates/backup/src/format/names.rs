@@ -11,6 +11,8 @@ use jiff::Timestamp;
 /// The directories of a chain. The first are by [`Kind`].
 pub(crate) const DIRECTORIES: [&str; 3] = ["snapshots", "changes", NOTES];
 pub(crate) const NOTES: &str = "notes";
+/// An empty file beside the chains: a member with a key has used the location.
+pub(crate) const ENCRYPTED: &str = ".quorate-encrypted";
 
 /// Milliseconds since 1970. Printed as RFC 3339 in UTC.
 #[derive(Debug, Default, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]

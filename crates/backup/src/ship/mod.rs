@@ -7,6 +7,7 @@
 mod audit;
 mod chain;
 mod clock;
+mod encryption;
 mod feed;
 mod lineage;
 mod notes;
@@ -177,7 +178,9 @@ impl Shipper {
         };
         let all =
             async { tokio::join!(chains.run(self.messages), upload::in_order(&context, queue)) };
-        LocalSet::new().run_until(all).await;
+        let tasks = LocalSet::new();
+        tasks.spawn_local(encryption::mark(Rc::clone(&context)));
+        tasks.run_until(all).await;
     }
 }
 

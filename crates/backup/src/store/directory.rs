@@ -8,7 +8,7 @@ use object_store::path::Path as ObjectPath;
 
 use crate::catalog::Listing;
 use crate::catalog::chain::UNREADABLE;
-use crate::format::names::DIRECTORIES;
+use crate::format::names::{DIRECTORIES, ENCRYPTED};
 use crate::{ChainName, Time};
 
 /// Files contain all values and password hashes.
@@ -40,7 +40,7 @@ pub(super) fn check_marked(root: &Path) -> io::Result<()> {
 /// Creates the directories of `file`.
 pub(super) fn create_parents(root: &Path, file: &ObjectPath) -> io::Result<()> {
     let mut parent = root.to_owned();
-    for part in file.parts().take(2) {
+    for part in file.parts().take(file.parts().count() - 1) {
         let directory = parent.join(part.as_ref());
         match fs::DirBuilder::new().mode(CHAIN_MODE).create(&directory) {
             Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {}
@@ -76,6 +76,7 @@ pub(super) fn prefixes(root: &Path, listing: &mut Listing) -> io::Result<Vec<Opt
             Ok(chain) if fs::read_dir(&path).is_err_and(is_denied) => {
                 listing.add(&chain.path(&UNREADABLE), 0, Time::default());
             }
+            Err(_) if name == ENCRYPTED => listing.add(&name, 0, Time::default()),
             Err(_) if !DIRECTORIES.iter().any(|part| name == *part || path.join(part).exists()) => {
             }
             _ => prefixes.push(Some(ObjectPath::parse(name).map_err(io::Error::other)?)),

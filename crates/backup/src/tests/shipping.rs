@@ -4,7 +4,8 @@ use std::ops::ControlFlow;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
-use super::lab::{Lab, clock, paused};
+use super::lab::{KEY, Lab, clock, paused};
+use crate::format::names::ENCRYPTED;
 use crate::ship::Confirmation;
 use crate::{LogQuery, Target, Time};
 
@@ -55,6 +56,31 @@ fn a_long_revision_leaves_in_parts_and_is_restored_whole() {
             lab.check(Target::Revision(revision), revision).await;
         }
         assert_eq!((chains(&lab), lab.problems().await), ([1, 0, 0, 0], String::new()));
+    });
+}
+
+#[test]
+fn a_member_without_the_key_uploads_nothing_to_an_encrypted_backup() {
+    paused(async {
+        let with_key = Lab::without_chain(KEY, DAY);
+        tokio::time::sleep(Duration::from_secs(1)).await;
+        assert!(with_key.files("").await.is_empty(), "it has no quorum yet");
+
+        let mut lab = Lab::without_chain("", DAY);
+        std::fs::copy(with_key.root.join(ENCRYPTED), lab.root.join(ENCRYPTED)).unwrap();
+        lab.put("secret", 100);
+        lab.intervals(12).await;
+        // Failed listings do not lift the refusal.
+        lab.set_store_up(false);
+        lab.intervals(30).await;
+        lab.set_store_up(true);
+        lab.intervals(12).await;
+        assert_eq!(lab.files("").await, Vec::<String>::new());
+        assert!(lab.stats.is_failing.load(Relaxed));
+
+        std::fs::remove_file(lab.root.join(ENCRYPTED)).unwrap();
+        lab.intervals(20).await;
+        lab.check(Target::Latest, 2).await;
     });
 }
 

@@ -28,7 +28,7 @@ pub(crate) fn settings(config: &Config) -> Vec<Setting> {
         ("client-cert-auth", config.tls.client.client_cert_auth.to_string()),
         ("audit-log", presence(config.monitoring.audit.is_some())),
     ];
-    // Not every member needs a backup, but one without the key uploads all data in plain text.
+    // Not every member needs a backup, but one without the key uploads plain text, or nothing.
     all.extend(config.backup.iter().map(|it| ("backup-key-file", presence(it.key_file.is_some()))));
     all.into_iter().map(|(name, value)| Setting { name: name.to_owned(), value }).collect()
 }
