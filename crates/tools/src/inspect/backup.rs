@@ -51,11 +51,13 @@ impl Backup {
                 let from = oldest_ms
                     .filter(|oldest| *oldest <= newest_ms)
                     .map_or_else(|| "up".to_owned(), |oldest| format!("from {}", time(oldest)));
+                let has_stored = |it: &Reading| it.metrics.get(metrics::BACKUP) > Some(0.0);
+                let storing = members.iter().zip(&readings).filter(|(_, it)| has_stored(it));
                 format!(
                     "Backup: restores {from} to {} ({:.0} s ago), by {}",
                     time(newest_ms),
                     age.max(0.0),
-                    members.join(", ")
+                    storing.map(|(name, _)| name.as_str()).collect::<Vec<_>>().join(", ")
                 )
             }
             None if !members.is_empty() => {

@@ -263,6 +263,15 @@ fn the_backup_is_unknown_while_a_member_cannot_be_checked() {
 }
 
 #[test]
+fn the_backup_is_credited_only_to_members_that_have_stored_one() {
+    let Health { backup, .. } = health(3, |all| {
+        all[0].add(metrics::BACKUP, 0);
+        all[1].add(metrics::BACKUP, 1);
+    });
+    assert!(backup.summary.ends_with("by m2"), "{backup:?}");
+}
+
+#[test]
 fn one_slow_sync_is_shown_but_is_no_finding() {
     let Health { findings, members, .. } = health(1, |all| all[0].observe(metrics::FSYNC, 0.5, 1));
     assert!(findings.is_empty() && members[0].figures.fsync_p99_ms > Some(256.0));
