@@ -21,8 +21,8 @@ const PAUSE_MIN: Duration = Duration::from_millis(250);
 /// A store that never replaces a file refuses each attempt once it has the mark.
 const PAUSE_MAX: Duration = Duration::from_mins(10);
 
-/// Marks the store if this member has a key. The mark does not wait for a quorum, as each chain
-/// does, so it precedes the chains of members that start together.
+/// Marks the store if this member has a key. A chain begins only with a quorum, and the mark does
+/// not wait for one. So when members start together, the mark usually precedes their chains.
 pub(super) async fn mark(context: Rc<Context>) {
     if context.settings.keys.is_empty() {
         return;
