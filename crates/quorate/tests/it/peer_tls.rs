@@ -1,19 +1,27 @@
 //! TLS between members: certificates that are replaced or revoked while the cluster serves, and members with and without
 //! TLS in one cluster.
 
+use std::iter::zip;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use lab::testing::authority::Authority;
 use lab::testing::client::Client;
-use lab::testing::cluster::{Cluster, PAUSE};
+use lab::testing::cluster::{Cluster, PAUSE, Place};
 use lab::testing::http1;
+use lab::testing::server::eventually;
 use proto::etcdserverpb::{MemberUpdateRequest, RangeRequest, StatusRequest};
 use rcgen::PKCS_ECDSA_P521_SHA512;
 use tokio::task::JoinSet;
 
 const HOSTS: &[&str] = &["127.0.0.1", "localhost"];
+
+/// A member reads two streams from each of its two peers.
+const STREAMS: usize = 4;
+const ESTABLISHED: &str = "established TCP streaming connection";
+const RENEWED: &str = "renewed TCP streaming connection";
+const LOST: &str = "lost TCP streaming connection";
 
 /// Members read changed files after five seconds at most, and a revoked member has to be disconnected after a minute.
 const REVOKED_MAX: Duration = Duration::from_mins(1);
@@ -63,55 +71,59 @@ fn write(cluster: &Cluster, ended: &Arc<AtomicBool>) -> JoinSet<Duration> {
     writers
 }
 
+/// Returns how often each member has logged `text`.
+fn counts(cluster: &Cluster, text: &str) -> Vec<usize> {
+    let count = |place: &Place| place.server.as_ref().expect("it runs").log().matches(text).count();
+    cluster.places.iter().map(count).collect()
+}
+
+/// Changes TLS files, and waits until every member has renewed all its streams.
+fn renew(cluster: &Cluster, change: impl FnOnce()) {
+    let before = counts(cluster, RENEWED);
+    change();
+    eventually("renewed streams", || {
+        zip(counts(cluster, RENEWED), &before).all(|(now, before)| now >= before + STREAMS)
+    });
+}
+
+/// The logs show a gap between two streams, however short. An election would show only a long gap,
+/// and also follows when the machine gives a member no CPU.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn certificates_and_authorities_are_replaced_while_members_serve() {
     let (old, new) = (Authority::new(), Authority::with_keys(&PKCS_ECDSA_P521_SHA512));
     let mut cluster = planned(&old);
-    // With the default timeout, a rotation that cuts the peers off for a second fails a write.
-    if lab::testing::is_full_size() {
-        for place in &mut cluster.places {
-            place.flags.push("--election-timeout=1000".to_owned());
-        }
-    }
     cluster.run_all();
     cluster.wait_for_leader().await;
+    eventually("all streams", || counts(&cluster, ESTABLISHED).iter().all(|&it| it >= STREAMS));
+    let lost = counts(&cluster, LOST);
     let ended = Arc::default();
     let writers = write(&cluster, &ended);
     let ca = |authority: &Authority| {
         std::fs::read_to_string(authority.path("ca.pem")).expect("it is there")
     };
     let (old_ca, new_ca) = (ca(&old), ca(&new));
-    old.write("ca.pem", &format!("{old_ca}{new_ca}"));
-    for place in &cluster.places {
-        place.server.as_ref().expect("it runs").wait_for_line("renewed TCP streaming connection");
-    }
-    for place in &cluster.places {
-        new.sign_member(&place.name, HOSTS, 20);
-        // The key is written later: until then the two do not match.
-        for kind in ["pem", "key"] {
-            let name = format!("{}.{kind}", place.name);
-            old.write(&name, &std::fs::read_to_string(new.path(&name)).expect("it is there"));
-            tokio::time::sleep(PAUSE).await;
+    renew(&cluster, || old.write("ca.pem", &format!("{old_ca}{new_ca}")));
+    renew(&cluster, || {
+        for place in &cluster.places {
+            new.sign_member(&place.name, HOSTS, 20);
+            // The key is written later: until then the two do not match.
+            for kind in ["pem", "key"] {
+                let name = format!("{}.{kind}", place.name);
+                old.write(&name, &std::fs::read_to_string(new.path(&name)).expect("it is there"));
+                std::thread::sleep(PAUSE);
+            }
         }
-    }
-    for place in &cluster.places {
-        let server = place.server.as_ref().expect("it runs");
-        let name =
-            format!("using changed TLS files\",\"files\":\"{}", old.path(&place.name).display());
-        server.wait_for_line(&name);
-    }
+    });
     // The first member may have renewed its streams before the last had its new certificate.
-    old.write("ca.pem", &format!("{new_ca}{old_ca}"));
+    renew(&cluster, || old.write("ca.pem", &format!("{new_ca}{old_ca}")));
+    // A connection for periodic requests is replaced by its next request, and logs nothing.
     tokio::time::sleep(Duration::from_secs(12)).await;
-    old.write("ca.pem", &new_ca);
-    tokio::time::sleep(Duration::from_secs(12)).await;
+    renew(&cluster, || old.write("ca.pem", &new_ca));
     ended.store(true, Ordering::Relaxed);
     let longest = writers.join_all().await.into_iter().max().unwrap_or_default();
     eprintln!("the longest write took {longest:?}");
-    for place in &cluster.places {
-        let log = place.server.as_ref().expect("it runs").log();
-        assert!(!log.contains("no longer accepted"), "{log}");
-    }
+    assert_eq!(counts(&cluster, LOST), lost, "a stream has ended before its successor began");
+    assert_eq!(counts(&cluster, "no longer accepted"), [0; 3]);
     cluster.check_equal().await;
     for number in 0..3 {
         cluster.kill(number);
