@@ -10,7 +10,6 @@ import itertools
 import pathlib
 import subprocess
 import sys
-import threading
 import time
 from collections.abc import Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
@@ -26,8 +25,6 @@ from results import HERE, SYSTEMS, Results, undocumented
 
 # A setup is given up after this many errors of the harness, because each can take minutes.
 FAILURES_MAX = 4
-# The busy loops of several twins would add up.
-BUSY_CPU = threading.Lock()
 
 
 class Run(NamedTuple):
@@ -94,7 +91,7 @@ class Twins:
     def complete(self, events: list[str]) -> None:
         for run in self.missing(events):
             if self.is_closed or self.failures >= FAILURES_MAX:
-                return
+                break
             started = time.monotonic()
             self.start(run.systems)
             for system in run.systems:
@@ -103,13 +100,16 @@ class Twins:
                 self.running[system].receive()
             prepared = time.monotonic()
             if is_busy(run.event):
-                with BUSY_CPU:
-                    for system in run.systems:
-                        self.measure(run._replace(systems=[system]))
+                # The busy loops of several twins would add up.
+                for system in run.systems:
+                    self.measure(run._replace(systems=[system]))
             else:
                 self.measure(run)
             print(f"{self.setup}, {run.event}, run {run.number + 1}: {prepared - started:.0f} s to "
                   f"prepare, {time.monotonic() - prepared:.0f} s to run", flush=True)
+        # Programs keep sending requests between events, and would starve the other setups.
+        while self.running:
+            self.running.popitem()[1].close()
 
     def measure(self, run: Run) -> None:
         for system in run.systems:
@@ -135,15 +135,16 @@ def is_busy(event: str) -> bool:
 
 def run_all(setups: list[Twins], events: list[str]) -> None:
     """Each setup goes at its own pace, but no event runs beside a first start or a busy CPU."""
+    together = [event for event in events if not is_busy(event)]
     with ThreadPoolExecutor(len(setups)) as pool, contextlib.ExitStack() as stack:
         for twins in setups:
             stack.callback(twins.close)
-            if first := next(twins.missing(events), None):
+            if first := next(twins.missing(together), None):
                 twins.start(first.systems)
-        for busy in (False, True):
-            phase = [event for event in events if is_busy(event) == busy]
-            for task in [pool.submit(twins.complete, phase) for twins in setups]:
-                task.result()
+        for task in [pool.submit(twins.complete, together) for twins in setups]:
+            task.result()
+        for twins in setups:
+            twins.complete([event for event in events if is_busy(event)])
 
 
 def main() -> None:
