@@ -88,11 +88,18 @@ class Twins:
         for twin in new.values():
             twin.receive()
 
+    def stop(self) -> None:
+        while self.running:
+            self.running.popitem()[1].close()
+
     def complete(self, events: list[str]) -> None:
         for run in self.missing(events):
             if self.is_closed or self.failures >= FAILURES_MAX:
                 break
             started = time.monotonic()
+            if run.number and run.event.startswith("empty-disk"):
+                # A cluster replaces an emptied member only three times a day.
+                self.stop()
             self.start(run.systems)
             for system in run.systems:
                 self.running[system].send(run.event)
@@ -108,8 +115,7 @@ class Twins:
             print(f"{self.setup}, {run.event}, run {run.number + 1}: {prepared - started:.0f} s to "
                   f"prepare, {time.monotonic() - prepared:.0f} s to run", flush=True)
         # Programs keep sending requests between events, and would starve the other setups.
-        while self.running:
-            self.running.popitem()[1].close()
+        self.stop()
 
     def measure(self, run: Run) -> None:
         for system in run.systems:
