@@ -89,6 +89,7 @@ class Twins:
             twin.receive()
 
     def stop(self) -> None:
+        """Ends the clusters. Unlike after `close`, the next run starts new ones."""
         while self.running:
             self.running.popitem()[1].close()
 
@@ -140,7 +141,7 @@ def is_busy(event: str) -> bool:
 
 
 def run_all(setups: list[Twins], events: list[str]) -> None:
-    """Each setup goes at its own pace, but no event runs beside a first start or a busy CPU."""
+    """Starts the setups one by one, and then lets each go at its own pace. The events with a busy CPU follow, one at a time."""
     together = [event for event in events if not is_busy(event)]
     with ThreadPoolExecutor(len(setups)) as pool, contextlib.ExitStack() as stack:
         for twins in setups:
