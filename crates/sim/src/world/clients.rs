@@ -190,9 +190,14 @@ impl World {
 
     /// Checks that reads have failed only on a bad disk.
     pub(super) fn check_read_faults(&self, member: usize) -> Result<(), Violation> {
-        let has_reason = self.has_bad_disk(member);
+        check(self.has_bad_disk(member) || !self.has_failed_read(member), || {
+            "a read meets a fault on a good disk".to_owned()
+        })
+    }
+
+    /// Returns whether the member's process has counted a failed read of its database.
+    pub(super) fn has_failed_read(&self, member: usize) -> bool {
         let process = self.members[member].process.as_ref();
-        let faults = process.map_or(0, |process| process.serving.read_faults());
-        check(has_reason || faults == 0, || "a read meets a fault on a good disk".to_owned())
+        process.is_some_and(|process| process.serving.read_faults() > 0)
     }
 }

@@ -196,8 +196,7 @@ impl World {
 
     /// Checks that a member had a reason not to answer.
     fn check_failure(&self, call: &Call, error: &Error) -> Result<(), Violation> {
-        let process = self.members[call.member].process.as_ref();
-        let has_fault = process.is_some_and(|process| process.serving.read_faults() > 0);
+        let has_fault = self.has_failed_read(call.member);
         let is_it = |status: &Status| status.message == *error.cause;
         let has_ttl = matches!(&call.request, Request::Change(change) if change.ttl.is_some());
         let is_known = FAILURES.iter().any(|failure| is_it(&failure.into_status()))
