@@ -8,7 +8,7 @@ import os
 import urllib.parse
 
 from authority import issue
-from backups import FAST, backed_up, backup, put_all, refused, settle
+from backups import FAST, backed_up, backup, key_file, put_all, refused, settle
 from buckets import Bucket, serve
 from clusters import OURS, WORK, Cluster, eventually, metric, run
 from servers import s3_url
@@ -138,21 +138,49 @@ def test_a_federated_identity_of_google_is_exchanged_and_renewed():
     assert backup("list", url)["latest"] and subjects[-1] == "third"
 
 
-def test_a_member_that_may_not_list_still_backs_up():
+def test_a_member_with_a_key_that_may_not_list_still_backs_up():
     bucket = Bucket(lambda request: 403 if request.method in ("GET", "HEAD") else None)
-    url, cluster = s3_url(bucket.endpoint), Cluster("source", 1)
+    url, cluster, encrypted = s3_url(bucket.endpoint), Cluster("source", 1), key_file()
     # Only a bootstrap has to list.
     cluster.launch([OURS], f"--backup-url={url}")
     assert cluster.processes.pop(0).wait(30) == 1 and "start once without --backup-url" in cluster.log(0).read_text()
     cluster.start([OURS])
     cluster.stop()
     for key in ["one", "two"]:
-        cluster.start([OURS], f"--backup-url={url}", FAST)
+        cluster.start([OURS], f"--backup-url={url}", FAST, encrypted)
         settle(cluster)
         put_all(cluster, [key])
         cluster.stop()
     bucket.refusal = lambda _: None
-    assert backup("verify", url)["window"]["last"]["revision"] == 3
+    assert backup("verify", url, encrypted)["window"]["last"]["revision"] == 3
+
+
+def test_a_member_without_a_key_uploads_only_while_the_bucket_shows_no_mark():
+    def may_not_read(request):
+        return 403 if request.method == "HEAD" else None
+
+    def check_refusal():
+        failures = 'quorate_backup_failures_total{operation="upload"}'
+        before = metric(cluster, failures)
+        eventually("an upload fails", lambda: put_all(cluster, ["key"]) or metric(cluster, failures) > before)
+        data = {name for name, (body, _) in list(bucket.files.items()) if body}
+        eventually("further uploads fail", lambda: metric(cluster, failures) > before + 2)
+        assert data == {name for name, (body, _) in list(bucket.files.items()) if body}
+
+    bucket = Bucket(may_not_read)
+    url = s3_url(bucket.endpoint)
+    cluster = backed_up(url)
+    bucket.files["prod/.quorate-encrypted"] = next(iter(bucket.files.values()))
+    check_refusal()
+    assert "uploads nothing without --backup-key-file" in cluster.log(0).read_text()
+    del bucket.files["prod/.quorate-encrypted"]
+    settle(cluster)
+
+    bucket.refusal = lambda request: 403 if request.method in ("GET", "HEAD") else None
+    check_refusal()
+    bucket.refusal = may_not_read
+    settle(cluster)
+    backup("verify", url)
 
 
 def test_an_emptied_bucket_gets_no_files_that_continue_nothing():

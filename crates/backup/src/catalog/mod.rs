@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 
 pub(crate) use chain::{Batch, File, Span, total_bytes};
 
-use crate::format::names::{DIRECTORIES, ENCRYPTED, FileName};
+use crate::format::names::{DIRECTORIES, FileName};
 use crate::format::notes::Note;
 use crate::{Chain, ChainName, Error, History, HistoryId, Scope, Time};
 
@@ -33,8 +33,6 @@ pub struct Catalog {
     pub histories: Vec<History>,
     /// A file of a chain that is outside of any chain.
     pub(crate) misplaced: Option<String>,
-    /// Whether a member with a key has used the location.
-    pub(crate) is_encrypted: bool,
     /// The highest revision in the whole location.
     revision_max: i64,
 }
@@ -100,7 +98,6 @@ impl Catalog {
 pub(crate) struct Listing {
     chains: BTreeMap<ChainName, Chain>,
     misplaced: Option<String>,
-    is_encrypted: bool,
     bytes: usize,
 }
 
@@ -108,7 +105,6 @@ impl Listing {
     pub(crate) fn add(&mut self, path: &str, bytes: u64, modified: Time) {
         // Files of others count too, so that every listing ends.
         self.bytes += size_of::<File>();
-        self.is_encrypted |= path == ENCRYPTED;
         let Some((chain, rest)) = path.split_once('/') else { return };
         let Ok(name) = chain.parse() else {
             if FileName::parse(path).or_else(|| FileName::parse(rest)).is_some() {
@@ -147,7 +143,6 @@ impl Listing {
             revision_max = revisions.chain(begun).fold(revision_max, i64::max);
         }
         let histories = history::assign(&mut chains);
-        let Self { misplaced, is_encrypted, .. } = self;
-        Catalog { chains, histories, misplaced, is_encrypted, revision_max }
+        Catalog { chains, histories, misplaced: self.misplaced, revision_max }
     }
 }

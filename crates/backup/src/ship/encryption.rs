@@ -2,17 +2,15 @@
 //!
 //! For example, an operator replaces a machine, and forgets `--backup-key-file`. That member's
 //! first snapshot would put all values and password hashes into the store in plain text. Members
-//! need no permission to read files, so a mark in the listing says that the backup is encrypted.
+//! need no permission to read files, so a file's name says that the backup is encrypted.
 
 use std::rc::Rc;
-use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use bytes::Bytes;
 
-use super::feed::Operation;
-use super::{Context, WARNING_INTERVAL};
-use crate::Catalog;
+use super::{Context, Settings};
+use crate::Error;
 use crate::format::names::ENCRYPTED;
 
 const KEY_MISSING: &str = "the backup is encrypted, so this member uploads nothing without \
@@ -37,16 +35,11 @@ pub(super) async fn mark(context: Rc<Context>) {
     }
 }
 
-/// Returns `catalog` if this member may upload, or else the first later listing that allows it.
-pub(super) async fn wait_while_key_is_missing(context: &Context, mut catalog: Catalog) -> Catalog {
-    while catalog.is_encrypted && context.settings.keys.is_empty() {
-        context.stats.is_failing.store(true, Relaxed);
-        context.failed(Operation::Upload, &KEY_MISSING);
-        tokio::time::sleep(WARNING_INTERVAL).await;
-        match context.list().await {
-            Ok(later) => catalog = later,
-            Err(error) => context.failed(Operation::List, &error),
-        }
+/// Precedes each upload of data. Without a key, it fails unless the store says that it has no mark.
+pub(super) async fn check(context: &Context) -> Result<(), Error> {
+    let Settings { keys, store, .. } = &context.settings;
+    if keys.is_empty() && store.has_at_root(ENCRYPTED).await? {
+        return Err(Error::Settings(KEY_MISSING.to_owned()));
     }
-    catalog
+    Ok(())
 }

@@ -6,10 +6,10 @@ use std::time::Duration;
 use bytes::Bytes;
 use tokio::time::Instant;
 
+use super::Context;
 use super::clock::Era;
 use super::feed::Operation;
 use super::upload::{Stored, put_until_stored};
-use super::{Context, encryption};
 use crate::format::names::BatchName;
 use crate::format::notes::{Note, Promise};
 use crate::{Catalog, Error, Time};
@@ -29,9 +29,7 @@ pub(super) async fn prepare(context: &Context, stored: &Stored, number: u32, era
             skew_ms =
                 measure_skew(context, stored, Note::Probe { era: number, attempt }, era).await?;
             if context.place.get().is_none() {
-                catalog = Some(
-                    encryption::wait_while_key_is_missing(context, context.list().await?).await,
-                );
+                catalog = Some(context.list().await?);
             }
             Ok::<(), Error>(())
         };

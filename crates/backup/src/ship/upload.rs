@@ -13,7 +13,7 @@ use tokio::time::Instant;
 use super::clock::Era;
 use super::feed::{Buffered, Operation};
 use super::lineage::Lineage;
-use super::{Context, notes};
+use super::{Context, encryption, notes};
 use crate::format::names::{BatchName, FileName, Kind};
 use crate::format::notes::Note;
 use crate::{ChainName, Error, Time};
@@ -188,9 +188,14 @@ async fn append(
     if is_missing && tip == stored.tip.get() {
         stored.note_loss();
     }
-    if !stored.has_lost_a_file.get() {
-        store.put(path, bytes.clone()).await?;
-        context.stats.uploaded_bytes.fetch_add(bytes.len() as u64, Relaxed);
+    if stored.has_lost_a_file.get() {
+        return Ok(());
     }
+    // Notes are empty, and never encrypted.
+    if !bytes.is_empty() {
+        encryption::check(context).await?;
+    }
+    store.put(path, bytes.clone()).await?;
+    context.stats.uploaded_bytes.fetch_add(bytes.len() as u64, Relaxed);
     Ok(())
 }

@@ -8,7 +8,7 @@ use object_store::path::Path as ObjectPath;
 
 use crate::catalog::Listing;
 use crate::catalog::chain::UNREADABLE;
-use crate::format::names::{DIRECTORIES, ENCRYPTED};
+use crate::format::names::DIRECTORIES;
 use crate::{ChainName, Time};
 
 /// Files contain all values and password hashes.
@@ -76,7 +76,6 @@ pub(super) fn prefixes(root: &Path, listing: &mut Listing) -> io::Result<Vec<Opt
             Ok(chain) if fs::read_dir(&path).is_err_and(is_denied) => {
                 listing.add(&chain.path(&UNREADABLE), 0, Time::default());
             }
-            Err(_) if name == ENCRYPTED => listing.add(&name, 0, Time::default()),
             Err(_) if !DIRECTORIES.iter().any(|part| name == *part || path.join(part).exists()) => {
             }
             _ => prefixes.push(Some(ObjectPath::parse(name).map_err(io::Error::other)?)),

@@ -63,8 +63,8 @@ impl Memory {
         found.ok_or_else(|| Error::file(file, "is missing"))
     }
 
-    pub(super) fn lacks(&self, file: &str) -> bool {
-        self.reach(false).is_ok_and(|files| !files.stored.contains_key(file))
+    pub(super) fn has(&self, file: &str) -> Result<bool, Error> {
+        Ok(self.reach(false)?.stored.contains_key(file))
     }
 
     pub(super) fn list(&self, prefix: &str) -> Result<Catalog, Error> {

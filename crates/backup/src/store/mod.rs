@@ -124,13 +124,33 @@ impl Store {
     pub(crate) async fn lacks(&self, file: &str) -> bool {
         #[cfg(test)]
         if let Backend::Memory(memory) = &self.backend {
-            return memory.lacks(file);
+            return memory.has(file).is_ok_and(|has| !has);
         }
         let path = Path::from(file);
         let ask = async move |store: &dyn ObjectStore| {
             Ok(matches!(store.head(&path).await, Err(object_store::Error::NotFound { .. })))
         };
         self.call("look for", file, CALL_TIMEOUT, ask).await.unwrap_or(false)
+    }
+
+    /// Returns whether `file` is at the top of the location. A member may lack the permission to
+    /// read, so a listing decides if the store does not say.
+    pub(crate) async fn has_at_root(&self, file: &str) -> Result<bool, Error> {
+        #[cfg(test)]
+        if let Backend::Memory(memory) = &self.backend {
+            return memory.has(file);
+        }
+        let path = Path::from(file);
+        let ask = async move |store: &dyn ObjectStore| match store.head(&path).await {
+            Ok(_) => Ok(true),
+            Err(object_store::Error::NotFound { .. }) => Ok(false),
+            Err(_) => {
+                // The caller's timeout does not end this thread.
+                let root = tokio::time::timeout(CALL_TIMEOUT, store.list_with_delimiter(None));
+                Ok(root.await??.objects.iter().any(|found| found.location == path))
+            }
+        };
+        self.call("list", "", CALL_TIMEOUT, ask).await
     }
 
     /// Stores a file, wholly or not at all. It is durable on return.

@@ -70,7 +70,7 @@ fn a_member_without_the_key_uploads_nothing_to_an_encrypted_backup() {
         std::fs::copy(with_key.root.join(ENCRYPTED), lab.root.join(ENCRYPTED)).unwrap();
         lab.put("secret", 100);
         lab.intervals(12).await;
-        // Failed listings do not lift the refusal.
+        // A store that is down does not lift the refusal.
         lab.set_store_up(false);
         lab.intervals(30).await;
         lab.set_store_up(true);
@@ -81,6 +81,26 @@ fn a_member_without_the_key_uploads_nothing_to_an_encrypted_backup() {
         std::fs::remove_file(lab.root.join(ENCRYPTED)).unwrap();
         lab.intervals(20).await;
         lab.check(Target::Latest, 2).await;
+    });
+}
+
+#[test]
+fn a_running_member_without_the_key_stops_uploading_when_the_backup_is_marked() {
+    paused(async {
+        let mut lab = Lab::new("", DAY).await;
+        lab.put("public", 100);
+        lab.intervals(3).await;
+        let before = lab.files("").await;
+
+        std::fs::write(lab.root.join(ENCRYPTED), "").unwrap();
+        lab.put("secret", 100);
+        lab.intervals(12).await;
+        assert_eq!(lab.files("").await, before);
+        assert!(lab.stats.is_failing.load(Relaxed));
+
+        std::fs::remove_file(lab.root.join(ENCRYPTED)).unwrap();
+        lab.intervals(12).await;
+        lab.check(Target::Latest, 3).await;
     });
 }
 
