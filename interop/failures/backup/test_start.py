@@ -3,7 +3,7 @@
 import shutil
 
 from backups import FAST, age, backed_up, backup, content, directory, key_file, settle
-from clusters import OURS, WORK, Cluster, eventually, fill
+from clusters import OURS, WORK, Cluster, eventually, fill, metric
 
 
 def refusal(cluster, *options, member=0):
@@ -107,6 +107,20 @@ def test_a_founder_without_the_key_uploads_no_plain_text():
     for member in 0, 1:
         settle(cluster, member)
     assert [bool(chain["lastGood"]) for chain in backup("verify", url, key)["chains"]] == [True, True]
+
+
+def test_a_roll_that_adds_a_key_reports_no_gap():
+    url, key = directory(), key_file()
+    cluster = backed_up(url, size=3)
+    for member in range(3):
+        # Of the running members, only those with the key can upload this write.
+        cluster.ctl("put", "rolled", str(member))
+        cluster.stop(members=[member])
+        cluster.start([OURS], f"--backup-url={url}", "--backup-interval=4s", key, members=[member])
+        eventually("the member has listed", lambda member=member: metric(cluster, "quorate_backup_oldest_timestamp_seconds", member), 60)
+        assert metric(cluster, 'quorate_backup_problems{kind="gap"}', member) == 0
+    settle(cluster)
+    backup("verify", url, key)
 
 
 def test_a_stop_before_the_first_commit_uploads_the_writes():

@@ -53,7 +53,9 @@ pub(super) async fn run(context: Rc<Context>, stored: Rc<Stored>) {
             continue;
         }
         let before = audit.problems.len();
-        match audit.round().await {
+        // This member's last chain may lack writes that the others have yet to upload.
+        let gap_wait = is_first.then(|| (2 * context.settings.interval).min(INTERVAL_SHORT));
+        match audit.round(gap_wait).await {
             Ok(()) if !is_first && audit.problems.len() == before => {
                 due = Instant::now() + interval
             }
@@ -64,12 +66,17 @@ pub(super) async fn run(context: Rc<Context>, stored: Rc<Stored>) {
 }
 
 impl Audit<'_> {
-    async fn round(&mut self) -> Result<(), Error> {
+    /// With `gap_wait`, a gap counts only if it is still there after that time.
+    async fn round(&mut self, gap_wait: Option<Duration>) -> Result<(), Error> {
         let (context, stored) = (self.context, self.stored);
         // What was stored before the listing began has to be in it.
         let (snapshot, snapshot_bytes) = (stored.snapshot.get(), stored.snapshot_bytes.get());
         let batches = stored.changes.get().map_or(0, |changes| changes.sequence + 1);
-        let catalog = context.list().await?;
+        let mut catalog = context.list().await?;
+        if let Some(wait) = gap_wait.filter(|_| !catalog.gaps().is_empty()) {
+            tokio::time::sleep(wait).await;
+            catalog = context.list().await?;
+        }
         let own = catalog.chains.iter().find(|chain| chain.name == stored.chain);
         let is_whole = |chain: &Chain| {
             let mut snapshots = chain.batches(Kind::Snapshot);
