@@ -14,7 +14,8 @@ use crate::Error;
 use crate::format::names::ENCRYPTED;
 
 const KEY_MISSING: &str = "the backup is encrypted, so this member uploads nothing without \
-    --backup-key-file; restart the member with the key that the other members have";
+    --backup-key-file; restart the member with the backup's key. If a member had a key by mistake, \
+    delete the file .quorate-encrypted in the backup";
 const PAUSE_MIN: Duration = Duration::from_millis(250);
 /// A store that never replaces a file refuses each attempt once it has the mark.
 const PAUSE_MAX: Duration = Duration::from_mins(10);
