@@ -109,18 +109,18 @@ def test_a_founder_without_the_key_uploads_no_plain_text():
     assert [bool(chain["lastGood"]) for chain in backup("verify", url, key)["chains"]] == [True, True]
 
 
-def test_a_roll_that_adds_a_key_reports_no_gap():
+def test_a_new_chain_reports_no_gap_that_another_member_is_about_to_fill():
     url, key = directory(), key_file()
     cluster = backed_up(url, size=3)
-    for member in range(3):
-        # Of the running members, only those with the key can upload this write.
-        cluster.ctl("put", "rolled", str(member))
-        cluster.stop(members=[member])
-        cluster.start([OURS], f"--backup-url={url}", "--backup-interval=4s", key, members=[member])
+    for member in 0, 1:
+        # Member 1 cannot upload these writes, and member 0 does so only at its next interval.
+        for value in "abc":
+            cluster.ctl("put", "rolled", value, members=[member])
+        cluster.ctl("snapshot", "save", "durable.db", members=[member])
+        cluster.stop("kill", members=[member])
+        cluster.start([OURS], f"--backup-url={url}", "--backup-interval=8s", key, members=[member])
         eventually("the member has listed", lambda member=member: metric(cluster, "quorate_backup_oldest_timestamp_seconds", member), 60)
-        assert metric(cluster, 'quorate_backup_problems{kind="gap"}', member) == 0
-    settle(cluster)
-    backup("verify", url, key)
+    assert metric(cluster, 'quorate_backup_problems{kind="gap"}', 1) == 0
 
 
 def test_a_stop_before_the_first_commit_uploads_the_writes():
