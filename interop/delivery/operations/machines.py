@@ -60,6 +60,8 @@ class Machine:
 
     def shell(self, text):
         environment = {"HOME": str(self.root / "home"), "MACHINE": str(self.root), "MODE": MODE, "PATH": f"{self.root}/usr/bin:{os.environ['PATH']}",
+                       # In `text`, a path of the host such as /var/cache would move into the machine.
+                       "REFERENCE": str(REFERENCE),
                        # Without it, the client's endpoint is 127.0.0.1:2379.
                        "ETCDCTL_ENDPOINTS": self.here("http://127.0.0.1:2379")}
         done = subprocess.run(["bash", "-euo", "pipefail", "-c", self.here(text)], cwd=self.root / "home", env=environment,

@@ -53,7 +53,7 @@ def take_over(machines, spare):
         machine.lose()
     restore(machines)
     keys.check()
-    machines[2].shell(f"ln -sf {REFERENCE}/etcd /usr/bin/etcd")
+    machines[2].shell('ln -sf "$REFERENCE/etcd" /usr/bin/etcd')
     machines[2].run("back")
     keys.check()
     downgrade(machines, keys)
@@ -81,15 +81,15 @@ def downgrade(machines, keys):
     # `interop/reference/build-older` builds it.
     if (REFERENCE / "etcd-3.6").exists():
         for machine in machines[:2]:
-            machine.shell(f"ln -sf {REFERENCE}/etcd-3.6 /usr/bin/etcd")
+            machine.shell('ln -sf "$REFERENCE/etcd-3.6" /usr/bin/etcd')
             machine.run("back")
             keys.check()
-        machines[2].shell(f"ln -sf {REFERENCE}/etcd-3.6 /usr/bin/etcd; systemctl restart etcd")
+        machines[2].shell('ln -sf "$REFERENCE/etcd-3.6" /usr/bin/etcd; systemctl restart etcd')
         # etcd refuses until it has noticed the end of the first downgrade.
         machines[0].shell("until quorate ctl downgrade enable 3.5; do sleep 0.5; done")
         wait_for_storage_version(machines[0], "3.5.0")
         for machine in machines:
-            machine.shell(f"ln -sf {REFERENCE}/etcd-3.5 /usr/bin/etcd; systemctl restart etcd")
+            machine.shell('ln -sf "$REFERENCE/etcd-3.5" /usr/bin/etcd; systemctl restart etcd')
             keys.check()
 
 
