@@ -38,8 +38,8 @@ const READY_AFTER: Duration = Duration::from_secs(10);
 const LAG_MAX: Duration = Duration::from_secs(1);
 const READY_POLL: Duration = Duration::from_millis(250);
 
-/// How often the learner of a replacement is proposed. The removal of a leader is followed by an election.
-const ADDITIONS_MAX: usize = 3;
+/// How often a step after the removal in a replacement is tried. The removal of a leader is followed by an election.
+const ATTEMPTS_MAX: usize = 3;
 
 /// Earlier releases of etcd allow one learner, whatever the other members do.
 const HAS_LEARNER_LIMIT: Version = Version::new(3, 6, 0);
@@ -197,12 +197,37 @@ pub(crate) fn database_bytes(context: &Context) -> u64 {
 }
 
 async fn carry_out(context: &Context, replacement: &Replacement) -> Result<Payload, Status> {
-    remove(context, replacement).await?;
-    let added = add_learner(context, replacement).await.map_err(|status| {
-        let text = format!("quorate: the member was removed, but its successor may not have been added: {}; see `member list`, and use `member add --learner --promote`", status.message);
+    let half_done = |status: Status| {
+        let text = format!(
+            "quorate: the member may have been removed without a successor: {}; see `member list`, \
+             and use `member add --learner --promote` if it is missing",
+            status.message
+        );
         Status::new(status.code, text)
-    })?;
+    };
+    match remove(context, replacement).await {
+        Ok(()) => {}
+        // The removal may be committed all the same. For example, a leader removes itself and
+        // stops, and this member hears of the commit only after a long election.
+        Err(status) if matches!(status.code, Code::Unavailable | Code::Unknown) => {
+            if !is_removed(context, replacement.old).await {
+                return Err(half_done(status));
+            }
+        }
+        Err(refusal) => return Err(refusal),
+    }
+    let added = add_learner(context, replacement).await.map_err(half_done)?;
     Ok(cluster::added_payload(context, &added))
+}
+
+/// Returns whether the cluster has removed `member`, as far as a leader can be found to tell.
+async fn is_removed(context: &Context, member: u64) -> bool {
+    for _ in 0..ATTEMPTS_MAX {
+        if context.read_index().await.is_ok() {
+            break;
+        }
+    }
+    context.cluster().is_removed(member)
 }
 
 /// Adds a learner that promotes itself.
@@ -335,7 +360,7 @@ async fn add_learner(context: &Context, replacement: &Replacement) -> Result<Mem
     let succeeded = status.until(|| ![0, replacement.old].contains(&status.leader()));
     context.within(SILENT_TIMEOUTS * context.options.election_timeout, succeeded).await;
     let mut result = Ok(());
-    for _ in 0..ADDITIONS_MAX {
+    for _ in 0..ATTEMPTS_MAX {
         let encoded = schema::conf_change_context(&learner, false);
         result = change(context, ConfChangeType::ConfChangeAddLearnerNode, id, encoded, None).await;
         // An earlier attempt may have taken effect, and its member may have run since.

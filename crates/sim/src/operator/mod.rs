@@ -240,7 +240,17 @@ impl<'a> Operator<'a> {
                     .give(machine, Event::PeerVersions { lowest: Some(Version::new(3, 7, 0)) })?;
             }
         }
-        for (from, asked) in std::mem::take(&mut cluster.clients.requests) {
+        self.pass_member_requests();
+        self.supervisor.tick()?;
+        for machine in std::mem::take(&mut self.supervisor.cluster.clients.exited) {
+            self.supervisor.troubles.insert(machine, Trouble::Removed);
+        }
+        self.check_one_cluster()
+    }
+
+    /// Hands each request of a member to the peer that it asks.
+    fn pass_member_requests(&mut self) {
+        for (from, asked) in std::mem::take(&mut self.supervisor.cluster.clients.requests) {
             let listed = self
                 .process(from)
                 .and_then(|it| it.node.machine().membership().member(asked.member));
@@ -250,10 +260,5 @@ impl<'a> Operator<'a> {
                 to.serving.serve_member(asked.request, Asker { member: from, reply: asked.reply });
             }
         }
-        self.supervisor.tick()?;
-        for machine in std::mem::take(&mut self.supervisor.cluster.clients.exited) {
-            self.supervisor.troubles.insert(machine, Trouble::Removed);
-        }
-        self.check_one_cluster()
     }
 }

@@ -3,11 +3,15 @@
 use machine::membership::is_self_promoting;
 use node::startup::{Startup, Step};
 use node::{Identity, Node, Now, SnapshotConfig, StartError};
+use prost::Message as _;
+use proto::etcdserverpb::MemberRemoveRequest;
+use rpc::Caller;
 use rpc::api::method::Method;
 
 use super::checks::TICKS_MAX;
 use super::*;
 use crate::disk::DiskFault;
+use crate::scenario::Isolation;
 
 type Outcome = Result<(), Violation>;
 
@@ -182,6 +186,35 @@ mod the_operator_finds_a_way_out_of_rare_states {
             assert_ne!(operator.node(0).status().member(), id);
             assert_eq!(!operator.counts.is_empty(), needs_remedy, "{:?}", operator.counts);
         }
+        Ok(())
+    }
+
+    #[test]
+    fn the_removal_of_a_replacement_times_out_but_is_committed() -> Outcome {
+        let trace = &mut Trace::new(false);
+        let mut operator = Operator::with_cluster(3, AutoRepair::Data, trace);
+        operator.wait(60)?;
+        let leader = operator.endpoint().unwrap();
+        let (helper, old) = ((leader + 1) % 3, (leader + 2) % 3);
+        let id = operator.node(old).status().member();
+        let request = MemberRemoveRequest { id }.encode_to_vec().into();
+        operator.process(helper).unwrap().serving.start(0, |services| async move {
+            drop(services.unary(Method::MemberReplace, &Caller::default(), request).await);
+        });
+
+        // The helper proposes the removal as soon as the old member has said that it could return.
+        operator.reach(|it| !it.supervisor.cluster.clients.requests.is_empty());
+        operator.pass_member_requests();
+        operator.supervisor.cluster.isolated = Some((helper, Isolation::Deaf));
+        // Unlike the operator's tick, this one does not tell the helper of its lost connections.
+        operator.supervisor.cluster.tick()?;
+        operator.wait(90)?;
+        let has_removed = |machine| operator.node(machine).machine().membership().is_removed(id);
+        assert!(has_removed(leader) && !has_removed(helper));
+
+        operator.supervisor.cluster.isolated = None;
+        operator.heals()?;
+        assert_ne!(operator.node(old).status().member(), id);
         Ok(())
     }
 }
