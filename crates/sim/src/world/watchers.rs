@@ -90,8 +90,8 @@ impl World {
                 self.trace.line(self.queue.now(), || format!("stream {place} ends: {status}"));
                 self.leave_home(place);
             }
-            // The events of a long revision are read while they are sent. If that read fails, going on
-            // would skip events. The client resumes, and is still checked for every event.
+            // The events of a long revision are read while they are sent. If that read fails,
+            // going on would skip events. The client resumes, and is still checked for every event.
             Some(Err(status)) if status.code == Code::Internal && self.has_failed_read(member) => {
                 self.check_read_faults(member)?;
                 self.trace.line(self.queue.now(), || format!("stream {place} ends: {status}"));
